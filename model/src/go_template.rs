@@ -383,9 +383,10 @@ fn encode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            match u32::from(letter) < RAW_BYTES {
-                true => text.push(letter),
-                false => text.extend(letter.to_string().bytes().filter_map(raw)),
+            if u32::from(letter) < RAW_BYTES {
+                text.push(letter)
+            } else {
+                text.extend(letter.to_string().bytes().filter_map(raw))
             }
         }
         text.extend(chunk.invalid().iter().copied().filter_map(raw));

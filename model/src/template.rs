@@ -257,9 +257,8 @@ impl Budget {
         let mut allowed =
             TEXT_BUDGET_BYTES + TEXT_BUDGET_FACTOR * (text.len() + labels_bytes(labels));
         self.0 = self.0.checked_sub(allowed).ok_or(TooLarge)?;
-        let fields = fields(labels, &|name, it| match it.is_of_node() {
-            true => Some([OPEN, name, CLOSE].concat()),
-            false => value(it),
+        let fields = fields(labels, &|name, it| {
+            if it.is_of_node() { Some([OPEN, name, CLOSE].concat()) } else { value(it) }
         });
         let made = Program::parse(text.as_bytes(), &[])
             .and_then(|program| program.run(&fields, &|_, _| None, &mut allowed));

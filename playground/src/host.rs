@@ -297,9 +297,8 @@ impl Host {
             is_dead && threads.map_or(0, Iterator::count) <= 1
         };
         let what = format!("the exit of process {pid} on host `{}`", self.name);
-        wait_until(&what, Duration::from_secs(10), || match ended() {
-            true => Ok(()),
-            false => Err("it is still running".to_owned()),
+        wait_until(&what, Duration::from_secs(10), || {
+            if ended() { Ok(()) } else { Err("it is still running".to_owned()) }
         })
         .await
     }

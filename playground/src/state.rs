@@ -37,9 +37,10 @@ async fn kill_inhabitants(pins: &Path) -> Result<(), PlaygroundError> {
             .filter_map(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).err())
             .filter(|errno| *errno != Errno::ESRCH)
             .collect();
-        match left.is_empty() {
-            true => Ok(()),
-            false => Err(format!("processes {left:?} are left {refused:?}")),
+        if left.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("processes {left:?} are left {refused:?}"))
         }
     })
     .await

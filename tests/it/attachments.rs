@@ -186,9 +186,8 @@ fn root_docker_connects_and_disconnects_and_the_way_out_and_ports_follow() {
             assert_eq!(ways_out(test, "manager1", id).await, devices);
         };
         let answers = async || {
-            eventually("the port answers", async || match host.reached(&[door]).is_empty() {
-                false => Ok(()),
-                true => Err("nothing".to_owned()),
+            eventually("the port answers", async || {
+                if host.reached(&[door]).is_empty() { Err("nothing".to_owned()) } else { Ok(()) }
             })
             .await;
         };

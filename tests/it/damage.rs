@@ -41,10 +41,7 @@ fn root_damaged_list_of_images_is_made_anew_and_info_says_so() {
         eventually("info warns of the list", async || {
             let warned = test.try_shoal("manager1", "info --format {{.Warnings}}").await;
             let warned = warned.map_err(|err| err.to_string())?;
-            match warned.contains("index.json.damaged-") {
-                true => Ok(()),
-                false => Err(warned),
-            }
+            if warned.contains("index.json.damaged-") { Ok(()) } else { Err(warned) }
         })
         .await;
         // The container runs on, and others can be made of the image.

@@ -82,20 +82,14 @@ async fn manager_is_damaged_and_healed(
     test.shoal(&leader, "svc create -d --name meanwhile --replicas 0 busybox").await;
     eventually("the node is there, its manager is not", async || {
         let row = manager_status(test, &leader, &hurt).await;
-        match row.contains(":Ready:Unreachable") {
-            true => Ok(()),
-            false => Err(row),
-        }
+        if row.contains(":Ready:Unreachable") { Ok(()) } else { Err(row) }
     })
     .await;
     assert_eq!(test.shoal(&hurt, "ps -q --no-trunc").await, before);
     // The others may count on the node's tasks before it is back.
     eventually("the node names what is damaged", async || {
         let info = test.shoal(&hurt, "info --format {{.Swarm.Error}}").await;
-        match info.contains(file) {
-            true => Ok(()),
-            false => Err(info),
-        }
+        if info.contains(file) { Ok(()) } else { Err(info) }
     })
     .await;
     let refusal = test.refused(&hurt, "svc ls").await;
@@ -144,9 +138,10 @@ fn root_manager_with_a_damaged_log_or_snapshot_stays_a_node_and_gets_a_new_log()
             test.shoal("manager1", &line).await;
             let found = raft_files(test, &follower, "snapshot");
             // Not one that is still being written.
-            match found.iter().any(|path| path.ends_with("snapshot")) {
-                true => Ok(()),
-                false => Err(format!("{found:?}")),
+            if found.iter().any(|path| path.ends_with("snapshot")) {
+                Ok(())
+            } else {
+                Err(format!("{found:?}"))
             }
         })
         .await;
@@ -229,9 +224,10 @@ fn root_damaged_files_of_a_worker_cost_no_container() {
         test.cluster_mut().restart_daemon("worker1").await.unwrap();
         eventually("the node says what to do", async || {
             let info = test.shoal("worker1", "info --format {{.Swarm.Error}}").await;
-            match info.contains("node.crt") && info.contains("shoal join") {
-                true => Ok(()),
-                false => Err(info),
+            if info.contains("node.crt") && info.contains("shoal join") {
+                Ok(())
+            } else {
+                Err(info)
             }
         })
         .await;

@@ -239,9 +239,10 @@ async fn change_keys(test: &TestCluster) {
     test.shoal("manager1", "net rotate-keys").await;
     eventually("every node has another key", async || {
         let now = keys().await?;
-        match now.len() == before.len() && now.is_disjoint(&before) {
-            true => Ok(()),
-            false => Err(format!("{now:?}")),
+        if now.len() == before.len() && now.is_disjoint(&before) {
+            Ok(())
+        } else {
+            Err(format!("{now:?}"))
         }
     })
     .await;
@@ -337,10 +338,7 @@ fn root_updated_tasks_finish_their_flows_and_get_no_new_connection_after_their_s
         .await;
         eventually("it has its stop signal, and serves on", async || {
             let seen = connections(inside, source, stopping, 1, 1).await;
-            match seen["stopping"] == 1 {
-                true => Ok(()),
-                false => Err(seen.to_string()),
-            }
+            if seen["stopping"] == 1 { Ok(()) } else { Err(seen.to_string()) }
         })
         .await;
         for flow in flows {

@@ -190,11 +190,12 @@ fn root_manager_whose_disk_is_full_says_so_loses_nothing_and_comes_back() {
         eventually("it counts again", async || {
             let line = "node ls --format {{.Hostname}}:{{.ManagerStatus}}";
             let shown = test.shoal(other, line).await;
-            match shown.contains(&format!("{full}:Reachable"))
+            if shown.contains(&format!("{full}:Reachable"))
                 || shown.contains(&format!("{full}:Leader"))
             {
-                true => Ok(()),
-                false => Err(shown),
+                Ok(())
+            } else {
+                Err(shown)
             }
         })
         .await;

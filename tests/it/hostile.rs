@@ -414,9 +414,10 @@ fn root_a_demoted_manager_loses_the_calls_that_it_has_opened() {
             let mut early = Vec::new();
             let mut witnesses = Vec::new();
             for to in [first, second, bulk] {
-                let methods: &[Method] = match to == bulk {
-                    true => &[Method::Reach, Method::TaskLogs],
-                    false => &[Method::Control, Method::ControlWatch, Method::RaftAppend],
+                let methods: &[Method] = if to == bulk {
+                    &[Method::Reach, Method::TaskLogs]
+                } else {
+                    &[Method::Control, Method::ControlWatch, Method::RaftAppend]
                 };
                 for method in methods {
                     early.push((*method, begin(from, to, *method).await));

@@ -106,10 +106,7 @@ fn expire(test: &TestCluster, host: &str, authority: &Authority) {
 
 async fn renewed(test: &TestCluster, host: &str) {
     eventually("the certificate on disk is good again", async || {
-        match stored(test, host).is_expired(now()) {
-            true => Err("it has expired".to_owned()),
-            false => Ok(()),
-        }
+        if stored(test, host).is_expired(now()) { Err("it has expired".to_owned()) } else { Ok(()) }
     })
     .await;
 }
@@ -152,10 +149,10 @@ fn root_node_with_an_expired_certificate_is_readmitted_by_its_key() {
         let path = test.cluster().host("worker2").unwrap().log_path();
         eventually("the removed node says what to do", async || {
             let log = std::fs::read_to_string(&path).unwrap();
-            match log.contains("was removed from the cluster. Leave") && log.contains("join again")
-            {
-                true => Ok(()),
-                false => Err(log),
+            if log.contains("was removed from the cluster. Leave") && log.contains("join again") {
+                Ok(())
+            } else {
+                Err(log)
             }
         })
         .await;

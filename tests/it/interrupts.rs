@@ -54,9 +54,8 @@ impl Running {
             // The demo first imports the unoptimised program as an image on five hosts.
             return self.says_within(4 * SOON, words).await;
         }
-        eventually("the first host starts", async || match dir.join("hosts").exists() {
-            true => Ok(()),
-            false => Err("no hosts".to_owned()),
+        eventually("the first host starts", async || {
+            if dir.join("hosts").exists() { Ok(()) } else { Err("no hosts".to_owned()) }
         })
         .await;
     }
@@ -269,9 +268,10 @@ fn root_followed_service_log_has_new_lines_and_ends_when_interrupted() {
         eventually("new lines come from both nodes", async || {
             let transcript = logs.transcript();
             let from = |node: &str| transcript.lines().filter(|line| line.contains(node)).count();
-            match seen(&transcript) >= before + 6 && from("@manager1") > 3 && from("@worker1") > 3 {
-                true => Ok(()),
-                false => Err(transcript),
+            if seen(&transcript) >= before + 6 && from("@manager1") > 3 && from("@worker1") > 3 {
+                Ok(())
+            } else {
+                Err(transcript)
             }
         })
         .await;

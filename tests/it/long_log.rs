@@ -62,10 +62,7 @@ fn root_managers_start_again_when_the_beginning_of_their_log_is_gone() {
         eventually("every manager has deleted a segment", async || {
             let logs = MANAGERS.map(|host| raft_files(test, host, "log-"));
             let first = |log: &Vec<std::path::PathBuf>| log[0].ends_with("log-0000000000000000");
-            match logs.iter().any(first) {
-                true => Err(format!("{logs:?}")),
-                false => Ok(()),
-            }
+            if logs.iter().any(first) { Err(format!("{logs:?}")) } else { Ok(()) }
         })
         .await;
         for host in MANAGERS {

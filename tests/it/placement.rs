@@ -122,10 +122,7 @@ fn root_unhealthy_task_is_replaced_on_its_node_and_history_shows_it() {
         test.shoal("worker1", &format!("exec {id} touch /sick")).await;
         eventually("another container runs on the same node", async || {
             let now = test.shoal("worker1", "ps -q --no-trunc").await;
-            match now.lines().count() == 1 && now != before {
-                true => Ok(()),
-                false => Err(now),
-            }
+            if now.lines().count() == 1 && now != before { Ok(()) } else { Err(now) }
         })
         .await;
         test.wait_running("manager1", "web", 1).await;
@@ -134,9 +131,10 @@ fn root_unhealthy_task_is_replaced_on_its_node_and_history_shows_it() {
         eventually("`svc ps` shows the restart", async || {
             let shown = test.shoal("manager1", "svc ps web --no-trunc").await;
             let row = shown.lines().find(|row| row.contains(r"\_ web.1"));
-            match row.is_some_and(|row| row.contains("unhealthy") && row.contains("worker1")) {
-                true => Ok(()),
-                false => Err(shown),
+            if row.is_some_and(|row| row.contains("unhealthy") && row.contains("worker1")) {
+                Ok(())
+            } else {
+                Err(shown)
             }
         })
         .await;
@@ -152,10 +150,7 @@ fn root_explanation_begins_with_the_way_out_that_most_nodes_need() {
         eventually("it says what to do", async || {
             let shown = test.shoal("manager1", "svc explain web").await;
             let way_out = shown.lines().find(|line| line.contains("to fix:"));
-            match way_out.is_some_and(|line| line.contains("disk")) {
-                true => Ok(()),
-                false => Err(shown),
-            }
+            if way_out.is_some_and(|line| line.contains("disk")) { Ok(()) } else { Err(shown) }
         })
         .await;
     });
@@ -227,9 +222,8 @@ fn root_leader_can_demote_itself_and_an_expired_token_is_refused() {
         let short = test.shoal("manager1", line).await;
         let join = format!("join --token {} {address}", short.trim());
         let limit = std::time::Instant::now() + std::time::Duration::from_secs(2);
-        eventually("the token has expired", async || match std::time::Instant::now() > limit {
-            true => Ok(()),
-            false => Err("not yet".to_owned()),
+        eventually("the token has expired", async || {
+            if std::time::Instant::now() > limit { Ok(()) } else { Err("not yet".to_owned()) }
         })
         .await;
         let said = test.refused("worker1", &join).await;
@@ -273,10 +267,7 @@ fn root_leader_can_demote_itself_and_an_expired_token_is_refused() {
             eventually("it is a manager", async || {
                 let line = "node ls --format {{.Hostname}}:{{.ManagerStatus}}";
                 let shown = test.shoal(&next, line).await;
-                match shown.contains(&format!("{host}:Reachable")) {
-                    true => Ok(()),
-                    false => Err(shown),
-                }
+                if shown.contains(&format!("{host}:Reachable")) { Ok(()) } else { Err(shown) }
             })
             .await;
         };
@@ -288,9 +279,10 @@ fn root_leader_can_demote_itself_and_an_expired_token_is_refused() {
             eventually("the change has reached Raft", async || {
                 let line = "node ls --format {{.Hostname}}:{{.ManagerStatus}}";
                 let shown = test.shoal(&next, line).await;
-                match shown.lines().any(|row| row == format!("{leader}:")) {
-                    true => Ok(()),
-                    false => Err(shown),
+                if shown.lines().any(|row| row == format!("{leader}:")) {
+                    Ok(())
+                } else {
+                    Err(shown)
                 }
             })
             .await;

@@ -28,9 +28,10 @@ async fn is_told(test: &TestCluster, service: &str, words: &[&str]) {
         let shown = test.shoal("manager1", &line).await;
         let is_shown = shown.lines().any(|row| words.iter().all(|word| row.contains(word)));
         let explained = test.shoal("manager1", &format!("svc explain {service}")).await;
-        match is_shown && explained.contains(words[words.len() - 1]) {
-            true => Ok(()),
-            false => Err(format!("{shown}\n{explained}")),
+        if is_shown && explained.contains(words[words.len() - 1]) {
+            Ok(())
+        } else {
+            Err(format!("{shown}\n{explained}"))
         }
     })
     .await;

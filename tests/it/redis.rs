@@ -88,9 +88,10 @@ impl Place {
         let output = self.command(&words).stdin(Stdio::null()).output().await;
         let output = output.map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        match output.status.success() {
-            true => Ok(text),
-            false => Err(format!("{words:?}: {text} {}", String::from_utf8_lossy(&output.stderr))),
+        if output.status.success() {
+            Ok(text)
+        } else {
+            Err(format!("{words:?}: {text} {}", String::from_utf8_lossy(&output.stderr)))
         }
     }
 
@@ -171,9 +172,10 @@ async fn grown(loads: &BTreeMap<Ipv4Addr, Load>) {
     let before: Vec<usize> = loads.values().map(count).collect();
     eventually("every load goes on", async || {
         let now: Vec<usize> = loads.values().map(count).collect();
-        match now.iter().zip(&before).all(|(now, then)| *now >= then + WRITES) {
-            true => Ok(()),
-            false => Err(format!("{before:?} {now:?}")),
+        if now.iter().zip(&before).all(|(now, then)| *now >= then + WRITES) {
+            Ok(())
+        } else {
+            Err(format!("{before:?} {now:?}"))
         }
     })
     .await;
@@ -239,9 +241,10 @@ async fn write(
 
 async fn whole(place: &Place, at: Ipv4Addr) -> Result<(), String> {
     let info = place.cli(at, &["cluster", "info"]).await?;
-    match info.contains("cluster_state:ok") && info.contains("cluster_slots_ok:16384") {
-        true => Ok(()),
-        false => Err(info),
+    if info.contains("cluster_state:ok") && info.contains("cluster_slots_ok:16384") {
+        Ok(())
+    } else {
+        Err(info)
     }
 }
 
@@ -293,9 +296,10 @@ async fn create(test: &TestCluster) -> (Place, Vec<Ipv4Addr>) {
     for at in &addresses {
         eventually("every replica has its master's data", async || {
             let info = place.cli(*at, &["info", "replication"]).await?;
-            match info.contains("role:master") || info.contains("master_link_status:up") {
-                true => Ok(()),
-                false => Err(info),
+            if info.contains("role:master") || info.contains("master_link_status:up") {
+                Ok(())
+            } else {
+                Err(info)
             }
         })
         .await;

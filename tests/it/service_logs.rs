@@ -55,10 +55,7 @@ impl Reader {
         eventually(&what, async || {
             let lines = self.lines();
             let found = lines.iter().filter(|line| line.contains(text)).count();
-            match found == count {
-                true => Ok(()),
-                false => Err(lines.join("\n")),
-            }
+            if found == count { Ok(()) } else { Err(lines.join("\n")) }
         })
         .await;
     }

@@ -230,9 +230,10 @@ impl RpcHandler for Hostile {
             "POST" => ("201 Created", vec![b' '; 2 << 20]),
             _ => ("500 Oops", Vec::new()),
         };
-        let (head, body) = match request.contains("colours") {
-            true => ("500 Oops", b"\x1b]0;owned\x07".to_vec()),
-            false => (head, body),
+        let (head, body) = if request.contains("colours") {
+            ("500 Oops", b"\x1b]0;owned\x07".to_vec())
+        } else {
+            (head, body)
         };
         let head = format!("HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n", body.len());
         // The client may hang up.

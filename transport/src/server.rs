@@ -261,9 +261,10 @@ impl Server {
                 Some(streams(is_greeted, &|| ()).await)
             }
             (Access::Node, Some(identity)) => {
-                let holder = match self.handler.knows_workers() {
-                    true => Holder::Key(identity.public_key_digest),
-                    false => Holder::Address(canonical(connection.remote_address()).ip()),
+                let holder = if self.handler.knows_workers() {
+                    Holder::Key(identity.public_key_digest)
+                } else {
+                    Holder::Address(canonical(connection.remote_address()).ip())
                 };
                 let guard = self.workers.enter(holder, connection.stable_id());
                 caller.share_budget(&guard.budget);

@@ -10,17 +10,19 @@ use std::path::{Path, PathBuf};
 pub(crate) fn check_inside(dir: &Path, file: &Path, way_out: &str) -> io::Result<()> {
     let (Ok(dir), Ok(target)) = (dir.canonicalize(), file.canonicalize()) else {
         // A link to a pipe of this process has no path, but can be read.
-        return match file.exists() {
-            true => Err(io::Error::other(format!("it is a link to no ordinary file: {way_out}"))),
-            false => Ok(()),
+        return if file.exists() {
+            Err(io::Error::other(format!("it is a link to no ordinary file: {way_out}")))
+        } else {
+            Ok(())
         };
     };
-    match target.starts_with(&dir) {
-        true => Ok(()),
-        false => Err(io::Error::other(format!(
+    if target.starts_with(&dir) {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!(
             "it is a link that leads out of `{}`: {way_out}",
             dir.display()
-        ))),
+        )))
     }
 }
 

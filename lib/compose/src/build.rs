@@ -23,9 +23,12 @@ pub(crate) fn build(
     if let Some(inline) = inline.filter(|_| file.is_some() || !context.starts_with('/')) {
         inline.refuse("it can't be combined with `dockerfile`, or with a remote context");
     }
-    let file = file.map(|file| match context.starts_with('/') {
-        true => joined(context.as_ref(), file.as_ref()).display().to_string(),
-        false => file.to_owned(),
+    let file = file.map(|file| {
+        if context.starts_with('/') {
+            joined(context.as_ref(), file.as_ref()).display().to_string()
+        } else {
+            file.to_owned()
+        }
     });
     let secrets = each(keys.items("secrets"), |node| {
         let mut keys = Fields::of(node)?;
@@ -93,9 +96,12 @@ fn contexts(node: &Node) -> Result<Labels> {
 }
 
 fn agents(node: &Node) -> Result<Vec<String>> {
-    let agent = |(id, socket): (&str, &Node)| match socket.is_null() {
-        true => Ok(id.to_owned()),
-        false => Ok(format!("{id}={}", socket.path()?.display())),
+    let agent = |(id, socket): (&str, &Node)| {
+        if socket.is_null() {
+            Ok(id.to_owned())
+        } else {
+            Ok(format!("{id}={}", socket.path()?.display()))
+        }
     };
     node.entries()?.into_iter().map(agent).collect()
 }

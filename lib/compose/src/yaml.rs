@@ -162,9 +162,10 @@ fn write_block(out: &mut String, node: &Node, indent: usize, escape: bool) {
     let Body::Map(entries) = &node.body else { return };
     for (number, (key, value)) in entries.iter().enumerate() {
         out.push_str(&format!("{}{}:", start(number), quoted(key, false)));
-        match value.children().is_empty() {
-            true => out.push(' '),
-            false => out.push_str(&format!("\n{margin}  ")),
+        if value.children().is_empty() {
+            out.push(' ')
+        } else {
+            out.push_str(&format!("\n{margin}  "))
         }
         write_block(out, value, indent + 2, escape);
     }

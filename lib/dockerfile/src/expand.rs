@@ -112,11 +112,10 @@ impl Reader<'_> {
     }
 
     fn close(&mut self, wanted: char, name: &str) -> Result<()> {
-        match self.take(wanted) {
-            true => Ok(()),
-            false => {
-                refuse(format!("unexpected end of statement while looking for matching {name}"))
-            }
+        if self.take(wanted) {
+            Ok(())
+        } else {
+            refuse(format!("unexpected end of statement while looking for matching {name}"))
         }
     }
 
@@ -212,8 +211,9 @@ impl Reader<'_> {
 }
 
 fn bounded(text: &str) -> Result<()> {
-    match text.len() > RESULT_BYTES_MAX {
-        true => refuse(format!("the result is longer than {RESULT_BYTES_MAX} bytes")),
-        false => Ok(()),
+    if text.len() > RESULT_BYTES_MAX {
+        refuse(format!("the result is longer than {RESULT_BYTES_MAX} bytes"))
+    } else {
+        Ok(())
     }
 }

@@ -210,9 +210,10 @@ impl<'a> Linter<'a> {
     /// The rules about how an instruction is written.
     fn form(&mut self, at: &Instruction) {
         let (word, rest) = first_word(&at.text);
-        let (wanted, case) = match self.is_lower_case {
-            true => (word.to_lowercase(), "lowercase"),
-            false => (word.to_uppercase(), "uppercase"),
+        let (wanted, case) = if self.is_lower_case {
+            (word.to_lowercase(), "lowercase")
+        } else {
+            (word.to_uppercase(), "uppercase")
         };
         if word != wanted {
             let text =

@@ -149,9 +149,10 @@ impl Settings {
 
     /// The program and arguments of a RUN, CMD or ENTRYPOINT.
     pub fn command(&self, instruction: &Instruction) -> Vec<String> {
-        match instruction.is_json || instruction.args.is_empty() {
-            true => instruction.args.clone(),
-            false => self.in_shell(instruction.script()),
+        if instruction.is_json || instruction.args.is_empty() {
+            instruction.args.clone()
+        } else {
+            self.in_shell(instruction.script())
         }
     }
 

@@ -42,9 +42,10 @@ impl Comparison {
         };
         search.directory(b"", &top, Some(&self.old.top()?), self.upper.is_none())?;
         // A container's directory is renamed before its files are removed. If it is still there, none was missed.
-        match self.upper.as_deref().is_none_or(Path::exists) {
-            true => Ok(()),
-            false => Err(io::Error::other("the container was removed meanwhile")),
+        if self.upper.as_deref().is_none_or(Path::exists) {
+            Ok(())
+        } else {
+            Err(io::Error::other("the container was removed meanwhile"))
         }
     }
 
@@ -162,9 +163,10 @@ impl Search<'_> {
             }
             None => has_stub && new.stat.st_uid == 0,
         };
-        match is_plain {
-            true => self.waiting.push((path.to_vec(), change, Node::new(new.fd.try_clone()?)?)),
-            false => self.found(path, change, Some(&new))?,
+        if is_plain {
+            self.waiting.push((path.to_vec(), change, Node::new(new.fd.try_clone()?)?))
+        } else {
+            self.found(path, change, Some(&new))?
         }
         self.directory(path, &new, old.filter(|old| old.is_dir()), whole)?;
         self.waiting.pop();

@@ -57,9 +57,10 @@ impl<'a> Extractor<'a> {
         let path = dir.join(path_of(&name));
         let written = self.leave(&dir).and_then(|()| {
             let parent = Node::new(self.root.open_or_create(&dir, true)?)?;
-            match self.clear_way(&parent, &name, &path, entry.kind == Kind::Directory)? {
-                true => self.create(&parent, &name, &entry, data),
-                false => Ok(()),
+            if self.clear_way(&parent, &name, &path, entry.kind == Kind::Directory)? {
+                self.create(&parent, &name, &entry, data)
+            } else {
+                Ok(())
             }
         });
         written.map_err(|err| {

@@ -303,11 +303,10 @@ impl<R: BufRead> TarReader<R> {
         let uid = number("uid", &old.uid)? as u32;
         let gid = number("gid", &old.gid)? as u32;
         // A directory that has the type of a file may also have data, which is skipped.
-        let stored = match kind == Kind::File || type_byte == b'0' {
-            true => {
-                u64::try_from(number("size", &old.size)?).map_err(|_| self.malformed("size"))?
-            }
-            false => 0,
+        let stored = if kind == Kind::File || type_byte == b'0' {
+            u64::try_from(number("size", &old.size)?).map_err(|_| self.malformed("size"))?
+        } else {
+            0
         };
         self.remaining = stored;
         self.padding = padding(stored);

@@ -110,9 +110,10 @@ fn explain_update(
 ) -> Option<String> {
     let status = service.update_status.as_ref().filter(|_| !service.pending_delete)?;
     let name = &service.spec.name;
-    let undo = match service.previous_spec.is_some() && !status.state.is_rollback() {
-        true => format!("; or undo the update with `shoal svc rollback {name}`"),
-        false => String::new(),
+    let undo = if service.previous_spec.is_some() && !status.state.is_rollback() {
+        format!("; or undo the update with `shoal svc rollback {name}`")
+    } else {
+        String::new()
     };
     if let [stable, canary] = &progress::versions(state, service, &BTreeMap::new())[..] {
         let share = match (stable.ready, canary.ready) {

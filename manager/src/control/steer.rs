@@ -48,9 +48,10 @@ fn unfinished(service: &Service) -> Result<&UpdateStatus, Failure> {
 fn pause(stored: &Service) -> Decision {
     let mut status = unfinished(stored)?.clone();
     if status.state.is_moving() {
-        let (state, what) = match status.state.is_rollback() {
-            true => (UpdateState::RollbackPaused, "rollback"),
-            false => (UpdateState::Paused, "update"),
+        let (state, what) = if status.state.is_rollback() {
+            (UpdateState::RollbackPaused, "rollback")
+        } else {
+            (UpdateState::Paused, "update")
         };
         (status.state, status.message) = (state, format!("{what} paused by the user"));
     }

@@ -273,9 +273,10 @@ impl Term {
     ) -> Result<ImageDirectives, RpcError> {
         require(state.node(node).is_some())?;
         self.downloads.expire(now_ms);
-        let orders = match self.is_settled(state, now_ms) && require_sharing(state).is_ok() {
-            true => orders::orders(state, &self.catalogue, &self.downloads, node),
-            false => ImageDirectives::default(),
+        let orders = if self.is_settled(state, now_ms) && require_sharing(state).is_ok() {
+            orders::orders(state, &self.catalogue, &self.downloads, node)
+        } else {
+            ImageDirectives::default()
         };
         let held = self.catalogue.list(node).iter().map(|held| &**held);
         Ok(ImageDirectives { needs: Some(needs::needs(state, node, held)), ..orders })

@@ -25,11 +25,10 @@ impl Claim<'_> {
     fn replaces(&self, other: &Self) -> bool {
         let own = self.held;
         let theirs = other.held;
-        match other.is_trusted {
-            true => self.at > other.at && own.pin.platform == theirs.pin.platform,
-            false => {
-                self.at >= other.at || (own.essence.is_some() && own.essence == theirs.essence)
-            }
+        if other.is_trusted {
+            self.at > other.at && own.pin.platform == theirs.pin.platform
+        } else {
+            self.at >= other.at || (own.essence.is_some() && own.essence == theirs.essence)
         }
     }
 }

@@ -90,9 +90,10 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     let cluster = &mut own.cluster;
     let mut decided = decide(state, cluster, waiting, now);
     decided.unplaced.extend(held_back);
-    let prepared = match own.is_forecast {
-        true => Vec::new(),
-        false => volume_waits::to_prepare(state, &decided.placements, now, ids),
+    let prepared = if own.is_forecast {
+        Vec::new()
+    } else {
+        volume_waits::to_prepare(state, &decided.placements, now, ids)
     };
     let mut addresses = Addresses::new(state);
     let mut assigned = Vec::with_capacity(decided.placements.len());
@@ -410,9 +411,10 @@ impl Reconciler for SchedulerLoop {
         let relevant = std::mem::take(&mut self.relevant) || is_fence_over;
         let due = |task: &Task| task.not_before.is_some_and(|at| at <= now.wall);
         let Placed { mut pass, again } =
-            match relevant || state.tasks_unassigned().any(|task| due(task)) {
-                true => plan(self, state, now, ids),
-                false => Placed { pass: delays(state, now.wall), again: false },
+            if relevant || state.tasks_unassigned().any(|task| due(task)) {
+                plan(self, state, now, ids)
+            } else {
+                Placed { pass: delays(state, now.wall), again: false }
             };
         if again {
             self.relevant = true;

@@ -39,9 +39,10 @@ fn ways(routes: &[&RouteSpec], ports: &[PortConfig]) -> BTreeSet<String> {
         }
         for other in serving().filter(|other| other.port == port && is_weaker(other, guarded)) {
             let Some(path) = detour(routes, other, guarded) else { continue };
-            let advice = match strips(other) || path == other.key.path.as_str() {
-                true => "give that route the same guard",
-                false => "add a route with the same guard for that path",
+            let advice = if strips(other) || path == other.key.path.as_str() {
+                "give that route the same guard"
+            } else {
+                "add a route with the same guard for that path"
             };
             ways.insert(format!(
                 "route `{}` leads around the guard of `{key}`, as the tasks take `{}{path}` for \

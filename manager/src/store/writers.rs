@@ -22,13 +22,13 @@ impl State {
             let own = self.volume_by_name(node_id, name).map(|volume| &**volume);
             let is_shared = own.is_some_and(Volume::is_shared)
                 || task.spec.mount_of(name).is_some_and(|mount| mount.is_shared(plugins));
-            let volumes: Vec<&Volume> = match is_shared {
-                true => self
-                    .volumes()
+            let volumes: Vec<&Volume> = if is_shared {
+                self.volumes()
                     .map(|volume| &**volume)
                     .filter(|volume| volume.name == name)
-                    .collect(),
-                false => own.into_iter().collect(),
+                    .collect()
+            } else {
+                own.into_iter().collect()
             };
             let stored = volumes.iter().flat_map(|volume| self.volume_tasks(volume.id));
             let planned = placed.iter().filter(|(_, place)| is_shared || *place == node_id);

@@ -23,9 +23,10 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Typed<T> {
 
     async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
         let (head, body) = request.into_parts();
-        let dialect = match head.uri.path().starts_with("/shoal/") {
-            true => Dialect::Shoal,
-            false => Dialect::Docker(ApiVersion::of(&head.extensions)),
+        let dialect = if head.uri.path().starts_with("/shoal/") {
+            Dialect::Shoal
+        } else {
+            Dialect::Docker(ApiVersion::of(&head.extensions))
         };
         Self::of(read_json(&head, body).await?, dialect)
     }

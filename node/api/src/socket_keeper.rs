@@ -51,9 +51,10 @@ impl SocketInode {
     /// Moves the file aside while no daemon runs. Mounts follow it. Clients on the host fail at once, and a daemon that
     /// knows no keeper, such as an older version, finds the path free.
     pub(crate) fn park(&self) -> io::Result<()> {
-        match self.is_published() {
-            true => std::fs::rename(&self.path, parked_path(&self.path)),
-            false => Ok(()),
+        if self.is_published() {
+            std::fs::rename(&self.path, parked_path(&self.path))
+        } else {
+            Ok(())
         }
     }
 }

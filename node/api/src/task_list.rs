@@ -35,9 +35,10 @@ pub(crate) fn rows(task: Task) -> Vec<Row> {
 
 /// `rank` is 1 for the newest replaced container.
 fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> Row {
-    let (state, message, err) = match exit.is_success() {
-        true => (TaskState::Complete, "finished", String::new()),
-        false => (TaskState::Failed, "started", exit.reason.clone()),
+    let (state, message, err) = if exit.is_success() {
+        (TaskState::Complete, "finished", String::new())
+    } else {
+        (TaskState::Failed, "started", exit.reason.clone())
     };
     let status = TaskStatus {
         state,

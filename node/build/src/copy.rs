@@ -350,14 +350,13 @@ impl Destination {
             }
             extractor.put(entry, data)
         };
-        match is_archive {
-            true => read_archive(
+        if is_archive {
+            read_archive(
                 &mut io::BufReader::new(node.open()?),
                 &mut cancellable(&self.cancel, &mut sink),
-            )?,
-            false => {
-                source.pack(&name, &self.excluded, &mut cancellable(&self.cancel, &mut sink))?
-            }
+            )?
+        } else {
+            source.pack(&name, &self.excluded, &mut cancellable(&self.cancel, &mut sink))?
         }
         extractor.finish()
     }

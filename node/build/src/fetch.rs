@@ -215,9 +215,12 @@ fn open_folder(dir: &Path, folder: &Path, keeps_git_dir: bool) -> io::Result<Roo
             .iter()
             .try_for_each(|name| remove_tree(&dir.join(".git").join(name)))?;
     }
-    root.top()?.walk(&mut |path, _| match !keeps_git_dir && path_of(path).ends_with(".git") {
-        true => root.remove(path_of(path)).map(|()| false),
-        false => Ok(true),
+    root.top()?.walk(&mut |path, _| {
+        if !keeps_git_dir && path_of(path).ends_with(".git") {
+            root.remove(path_of(path)).map(|()| false)
+        } else {
+            Ok(true)
+        }
     })?;
     Ok(Root::from_fd(root.node(&folder.join("."))?.fd))
 }
@@ -262,9 +265,10 @@ async fn git(
     let (output, errors) =
         tokio::join!(start_of(child.stdout.take()), start_of(child.stderr.take()));
     let status = child.wait().await.map_err(failed("wait for `git`"))?;
-    match status.success() {
-        true => output,
-        false => Err(invalid(format!("`git {}` failed: {:.2000}", args[0], errors?))),
+    if status.success() {
+        output
+    } else {
+        Err(invalid(format!("`git {}` failed: {:.2000}", args[0], errors?)))
     }
 }
 

@@ -92,9 +92,10 @@ impl<'a> Fetcher<'a> {
         let dir = self.workspace.scratch().await?;
         blocking(READING, move || {
             let file = files.root.node(Path::new(&name))?;
-            match fetch::holds_archive(&file)? {
-                true => unpack(&mut std::io::BufReader::new(file.open()?), dir),
-                false => Ok(files),
+            if fetch::holds_archive(&file)? {
+                unpack(&mut std::io::BufReader::new(file.open()?), dir)
+            } else {
+                Ok(files)
             }
         })
         .await

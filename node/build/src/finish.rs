@@ -57,9 +57,12 @@ async fn finish(
 ) -> Result<Built> {
     let store = job.engine.image_store();
     let options = &job.options;
-    let role = |parent| match options.unlisted {
-        true => Role::Step,
-        false => Role::Listed { names: options.names.clone(), parent },
+    let role = |parent| {
+        if options.unlisted {
+            Role::Step
+        } else {
+            Role::Listed { names: options.names.clone(), parent }
+        }
     };
     let is_plain = options.form == Form::default();
     let mut platforms = Vec::new();
@@ -129,9 +132,10 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
         }
         return Ok(stage.base);
     }
-    let image = match options.squash {
-        true => squash(job, stage, role).await?,
-        false => job.create(stage.configuration().into(), &stage.files.layers, None, role).await?,
+    let image = if options.squash {
+        squash(job, stage, role).await?
+    } else {
+        job.create(stage.configuration().into(), &stage.files.layers, None, role).await?
     };
     if is_listed {
         engine.emit_new_image_events(&image, &options.names).await;

@@ -288,9 +288,10 @@ impl Mounted {
             }
         }
         for (key, lock) in locks {
-            self.locks.push(match self.caches[key] {
-                true => Box::new(job.unless_cancelled(lock.write_owned()).await?),
-                false => Box::new(job.unless_cancelled(lock.read_owned()).await?),
+            self.locks.push(if self.caches[key] {
+                Box::new(job.unless_cancelled(lock.write_owned()).await?)
+            } else {
+                Box::new(job.unless_cancelled(lock.read_owned()).await?)
             });
         }
         Ok(())

@@ -122,9 +122,10 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), DaemonError> {
         PidFile::create(path).map_err(|err| DaemonError::PidFile { path: path.to_owned(), err })
     });
     let _pidfile = pidfile.transpose()?;
-    let ended = match invocation.stop_containers {
-        true => runtime.block_on(only_stop_containers(&config.options)),
-        false => runtime.block_on(run(invocation, &config, &levels, inherited)),
+    let ended = if invocation.stop_containers {
+        runtime.block_on(only_stop_containers(&config.options))
+    } else {
+        runtime.block_on(run(invocation, &config, &levels, inherited))
     };
     // Drop this first: a process that waits for the pid file to disappear must find the data root free.
     drop(runtime);

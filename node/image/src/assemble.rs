@@ -213,9 +213,10 @@ impl Assembly {
         let mut layers = image.layers.to_vec();
         config[FORM_FIELD] = mark.to_string().into();
         let (id, size) = self.put(&config)?;
-        let (kind, config_kind) = match self.form.has_docker_types {
-            true => (DOCKER_MANIFEST, DOCKER_CONFIG),
-            false => (OCI_MANIFEST, OCI_CONFIG),
+        let (kind, config_kind) = if self.form.has_docker_types {
+            (DOCKER_MANIFEST, DOCKER_CONFIG)
+        } else {
+            (OCI_MANIFEST, OCI_CONFIG)
         };
         let mut blobs = Vec::new();
         for layer in &mut layers {

@@ -45,9 +45,10 @@ impl Codec {
         let mut packed = Vec::with_capacity(plain.len() + plain.len() / 4 + 64);
         let mut deflate = Compress::new(flate2::Compression::new(GZIP_LEVEL), false);
         deflate.compress_vec(plain, &mut packed, FlushCompress::Sync)?;
-        match deflate.total_in() == plain.len() as u64 && packed.len() < packed.capacity() {
-            true => Ok(packed),
-            false => Err(io::Error::other("a compressed block exceeds its bound")),
+        if deflate.total_in() == plain.len() as u64 && packed.len() < packed.capacity() {
+            Ok(packed)
+        } else {
+            Err(io::Error::other("a compressed block exceeds its bound"))
         }
     }
 }

@@ -209,9 +209,10 @@ impl BlobStage {
         // Long runs of zeros become holes: a tar may be padded with gigabytes of them.
         let is_hole = bytes.len() >= ZEROS.len()
             && bytes.chunks(ZEROS.len()).all(|part| ZEROS.starts_with(part));
-        let written = match is_hole {
-            true => self.file.set_len(self.bytes + bytes.len() as u64),
-            false => self.file.write_all_at(bytes, self.bytes),
+        let written = if is_hole {
+            self.file.set_len(self.bytes + bytes.len() as u64)
+        } else {
+            self.file.write_all_at(bytes, self.bytes)
         };
         written.map_err(|err| ContentError::io("write", &self.tmp.0, err))?;
         self.hasher.update(bytes);

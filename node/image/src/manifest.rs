@@ -227,9 +227,10 @@ impl ImageIndex {
             let variant = d.platform.as_ref().and_then(|p| p.variant.as_deref());
             Platform::new("", architecture, variant.unwrap_or("")).parts().1.to_owned()
         };
-        let found = match architecture == wanted.architecture {
-            true => matching.min_by_key(rank),
-            false => matching.filter(|d| level_of(d).as_str() <= level).max_by_key(level_of),
+        let found = if architecture == wanted.architecture {
+            matching.min_by_key(rank)
+        } else {
+            matching.filter(|d| level_of(d).as_str() <= level).max_by_key(level_of)
         };
         if let Some(found) = found {
             return Ok(found);

@@ -488,9 +488,10 @@ impl Inner {
         if let Ok(id) = text.parse::<Digest>() {
             // After `buildx build --push`, the id file has the digest in the registry.
             let pushed = || index.digests.iter().find(|(name, _)| name.digest() == Some(&id));
-            return match index.images.contains_key(&id) {
-                true => Ok((id, None)),
-                false => pushed().map(|(_, id)| (id.clone(), None)).ok_or_else(not_found),
+            return if index.images.contains_key(&id) {
+                Ok((id, None))
+            } else {
+                pushed().map(|(_, id)| (id.clone(), None)).ok_or_else(not_found)
             };
         }
         let reference = Reference::parse(text);

@@ -33,9 +33,10 @@ impl Stored {
     pub(crate) fn new(digest: Digest, bytes: Bytes) -> Self {
         let json: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         // OCI allows a document not to name its own type.
-        let kinds = match json["manifests"].is_array() {
-            true => [OCI_INDEX, DOCKER_INDEX],
-            false => [OCI_MANIFEST, DOCKER_MANIFEST],
+        let kinds = if json["manifests"].is_array() {
+            [OCI_INDEX, DOCKER_INDEX]
+        } else {
+            [OCI_MANIFEST, DOCKER_MANIFEST]
         };
         Self { digest, bytes, media_type: kinds[usize::from(json["mediaType"] == kinds[1])] }
     }

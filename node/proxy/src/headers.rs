@@ -172,9 +172,10 @@ pub fn forward(
     if wants_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
-    let address = match client.address == peer.address {
-        true => peer.text.clone(),
-        false => text(client.address.to_string()),
+    let address = if client.address == peer.address {
+        peer.text.clone()
+    } else {
+        text(client.address.to_string())
     };
     let (scheme, usual) = if client.is_secure { ("https", "443") } else { ("http", "80") };
     let port = host.as_bytes().rsplit(|byte| *byte == b':').next().unwrap_or_default();

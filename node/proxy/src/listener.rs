@@ -206,9 +206,12 @@ async fn run<F: Future>(
         if deadline <= now {
             return End::Cut;
         }
-        let served = std::future::poll_fn(|context| match activity.is_abusive() {
-            true => std::task::Poll::Ready(End::Cut),
-            false => serving.as_mut().poll(context).map(|_| End::Finished),
+        let served = std::future::poll_fn(|context| {
+            if activity.is_abusive() {
+                std::task::Poll::Ready(End::Cut)
+            } else {
+                serving.as_mut().poll(context).map(|_| End::Finished)
+            }
         });
         tokio::select! {
             biased;

@@ -19,9 +19,12 @@ pub fn host_name(authority: &str) -> Option<Cow<'_, str>> {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
         None => name.len() <= 253 && name.split('.').all(is_label),
     };
-    is_valid.then(|| match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        true => Cow::Owned(name.to_ascii_lowercase()),
-        false => Cow::Borrowed(name),
+    is_valid.then(|| {
+        if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            Cow::Owned(name.to_ascii_lowercase())
+        } else {
+            Cow::Borrowed(name)
+        }
     })
 }
 

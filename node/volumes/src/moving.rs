@@ -386,9 +386,10 @@ async fn serve(
 ) -> Result<()> {
     let (named, offer): (OperationId, Offer) =
         stream.recv().await?.ok_or(StreamError::Truncated)?;
-    let accepted = match named == operation {
-        true => accept(context, operation, offer).await,
-        false => Err(VolumeError::Unavailable("the target has another order".to_owned())),
+    let accepted = if named == operation {
+        accept(context, operation, offer).await
+    } else {
+        Err(VolumeError::Unavailable("the target has another order".to_owned()))
     };
     let Ok(Some(mut staged)) = accepted else {
         let answer =

@@ -149,8 +149,9 @@ fn choose<'a>(
     };
     let mut fitting = snapshots.iter().rev().filter(fits);
     let newest = fitting.next().ok_or_else(|| ChoiceError::None { name: name.clone() })?;
-    match fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
-        true => Err(ChoiceError::Several { name: name.clone() }),
-        false => Ok(newest),
+    if fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
+        Err(ChoiceError::Several { name: name.clone() })
+    } else {
+        Ok(newest)
     }
 }

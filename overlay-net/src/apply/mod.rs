@@ -251,9 +251,10 @@ impl DataPlane {
         let filter_changed = !batch.is_empty();
         // If this call is cancelled from here on, the transaction may or may not have happened.
         in_force.is_whole = false;
-        let is_in_force = match filter_changed {
-            true => self.commit(batch).await.is_ok(),
-            false => table_exists(&self.names.table).await == Some(true),
+        let is_in_force = if filter_changed {
+            self.commit(batch).await.is_ok()
+        } else {
+            table_exists(&self.names.table).await == Some(true)
         };
         if !is_in_force {
             return Ok(None);

@@ -88,11 +88,12 @@ pub(super) fn reply_to(
         Found::Nowhere => Reply::Answer(error(ResponseCode::NxDomain), Outcome::Unknown),
         Found::NotOurs => {
             let failure = error(ResponseCode::ServFail);
-            match zone.sees_outside(querier.networks)
+            if zone.sees_outside(querier.networks)
                 || querier.local.is_some_and(LocalNames::sees_outside)
             {
-                true => Reply::Forward { failure },
-                false => Reply::Answer(failure, Outcome::Refused),
+                Reply::Forward { failure }
+            } else {
+                Reply::Answer(failure, Outcome::Refused)
             }
         }
     }

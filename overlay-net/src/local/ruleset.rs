@@ -65,9 +65,10 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
     let mut sets = Sets(std::mem::take(&mut model.sets));
     for port in rules.ports.iter().filter(|port| Family::of(port.host.ip()) == family) {
         let mut key = socket_key(port.transport.number(), port.host);
-        let (set, key) = match port.host.ip().is_unspecified() {
-            true => (PORTS_ANY, key.split_off(family.address_bytes() as usize)),
-            false => (PORTS_ADDRESS, key),
+        let (set, key) = if port.host.ip().is_unspecified() {
+            (PORTS_ANY, key.split_off(family.address_bytes() as usize))
+        } else {
+            (PORTS_ADDRESS, key)
         };
         let target =
             [&octets(port.target.ip())[..], &port.target.port().to_be_bytes(), &[0, 0]].concat();

@@ -67,13 +67,15 @@ impl Names {
             let is_new = told.generation != Some(generation);
             // After a push that fails halfway or is cancelled, netd's state is unknown.
             told.generation = None;
-            let [before, table] = match is_new {
-                true => [DnsTable::default(), DnsTable::of(state, outlook)],
-                false => told.tables(state, outlook),
+            let [before, table] = if is_new {
+                [DnsTable::default(), DnsTable::of(state, outlook)]
+            } else {
+                told.tables(state, outlook)
             };
-            let update = match is_new {
-                true => table.complete(),
-                false => DnsUpdate { complete: false, changes: before.changes_to(&table) },
+            let update = if is_new {
+                table.complete()
+            } else {
+                DnsUpdate { complete: false, changes: before.changes_to(&table) }
             };
             let services = table.services_since((!is_new).then_some(&before));
             if !services.changes.is_empty() {

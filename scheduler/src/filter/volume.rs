@@ -52,9 +52,10 @@ impl Filter for VolumeFilter<'_> {
         let places = self.homes.iter().map(|(home, nodes)| {
             let volume = home.volume;
             let nodes = nodes.join(" or ");
-            match home.is_own {
-                true => format!("volume `{volume}` of slot `{service}.{slot}` is on node {nodes}"),
-                false => format!("volume `{volume}` already exists on node {nodes}"),
+            if home.is_own {
+                format!("volume `{volume}` of slot `{service}.{slot}` is on node {nodes}")
+            } else {
+                format!("volume `{volume}` already exists on node {nodes}")
             }
         });
         let places = places.collect::<Vec<_>>().join(", ");

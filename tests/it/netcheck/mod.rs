@@ -83,9 +83,10 @@ pub(crate) async fn violations(test: &TestCluster) -> Result<Vec<String>, String
         host::compare(host, &before, &mut differences).await?;
     }
     // Data read piece by piece is only consistent if nothing changed in between.
-    match Store::read(manager).await? == before {
-        true => Ok(differences.found),
-        false => Err("the store has changed meanwhile".to_owned()),
+    if Store::read(manager).await? == before {
+        Ok(differences.found)
+    } else {
+        Err("the store has changed meanwhile".to_owned())
     }
 }
 
@@ -103,9 +104,8 @@ impl Differences {
         kernel: &BTreeSet<T>,
         store: &BTreeSet<T>,
     ) {
-        let list = |verb: &str, items: BTreeSet<&T>| match items.is_empty() {
-            true => String::new(),
-            false => format!(" {verb} {items:?}"),
+        let list = |verb: &str, items: BTreeSet<&T>| {
+            if items.is_empty() { String::new() } else { format!(" {verb} {items:?}") }
         };
         if kernel != store {
             let more = list("too many:", kernel.difference(store).collect());

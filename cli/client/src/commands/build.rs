@@ -230,11 +230,10 @@ fn secrets(args: &BuildArgs) -> Result<Value> {
             .map_or(file.is_none() && std::env::var_os(&id).is_some(), |kind| kind == "env")
             || env.is_some();
         let name = env.or(file).unwrap_or(id.clone());
-        let value = match is_variable {
-            true => {
-                std::env::var_os(name).ok_or_else(|| wrong("a variable that is set"))?.into_vec()
-            }
-            false => std::fs::read(&name).map_err(CliError::file("read", Path::new(&name)))?,
+        let value = if is_variable {
+            std::env::var_os(name).ok_or_else(|| wrong("a variable that is set"))?.into_vec()
+        } else {
+            std::fs::read(&name).map_err(CliError::file("read", Path::new(&name)))?
         };
         secrets.push((id, value));
     }

@@ -50,11 +50,10 @@ pub(crate) struct Output {
 
 /// A container's output, piece by piece. The output of a terminal has no frames.
 pub(super) fn pieces(chunks: Chunks, tty: bool) -> BoxStream<'static, Result<Output>> {
-    match tty {
-        true => chunks
-            .map(|chunk| Ok(Output { bytes: chunk.map_err(protocol)?, stderr: false }))
-            .boxed(),
-        false => demultiplexed(chunks),
+    if tty {
+        chunks.map(|chunk| Ok(Output { bytes: chunk.map_err(protocol)?, stderr: false })).boxed()
+    } else {
+        demultiplexed(chunks)
     }
 }
 

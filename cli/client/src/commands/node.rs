@@ -221,9 +221,10 @@ async fn set_role(client: &Client, nodes: &[String], role: NodeRole, done: &str)
             spec.role = Some(role);
             Ok(differs)
         });
-        match changed.await? {
-            true => print(&format!("Node {name} {done} in the swarm.\n")),
-            false => print(&format!("Node {name} is already a {role}.\n")),
+        if changed.await? {
+            print(&format!("Node {name} {done} in the swarm.\n"))
+        } else {
+            print(&format!("Node {name} is already a {role}.\n"))
         }
     })
     .await

@@ -123,16 +123,18 @@ async fn up(
 fn next_steps(dir: &Path, is_up: bool) -> Result<String> {
     let quoted = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
     let program = quoted(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
-    let place = match dir == Path::new(DIR_DEFAULT) {
-        true => String::new(),
-        false => format!(" --dir {}", quoted(&dir.to_string_lossy())),
+    let place = if dir == Path::new(DIR_DEFAULT) {
+        String::new()
+    } else {
+        format!(" --dir {}", quoted(&dir.to_string_lossy()))
     };
     let command = |verb: &str| format!("{program} playground {verb}{place}");
     let exec = command("exec");
     let down = command("down");
-    let (state, first) = match is_up {
-        true => ("The cluster is running", format!("{exec} manager1 shoal node ls")),
-        false => ("The hosts are gone (--keep keeps them); `up` starts new ones", command("up")),
+    let (state, first) = if is_up {
+        ("The cluster is running", format!("{exec} manager1 shoal node ls"))
+    } else {
+        ("The hosts are gone (--keep keeps them); `up` starts new ones", command("up"))
     };
     let mut text = format!(
         "{state}.\n`{down}` removes everything. Try next:\n\n  {first}\n  \

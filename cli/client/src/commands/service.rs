@@ -93,10 +93,8 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     let container = &mut spec.task_template.container_spec;
     container.secrets = secret::resolve(client, SecretKind::Secret, &args.secrets).await?;
     container.configs = secret::resolve(client, SecretKind::Config, &args.configs).await?;
-    let auth = match args.flags.with_registry_auth {
-        true => registry::credentials(&args.image)?,
-        false => None,
-    };
+    let auth =
+        if args.flags.with_registry_auth { registry::credentials(&args.image)? } else { None };
     if !args.flags.no_resolve_image {
         // The user's credentials may always be sent to the daemon that this client talks to.
         let own = registry::credentials(&args.image).unwrap_or_default();

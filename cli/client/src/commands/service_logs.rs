@@ -42,9 +42,10 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
             (false, true) => format!(".{}", line.task_id),
             (false, false) => format!(".{}", short_id(&line.task_id)),
         };
-        let (service, node) = match args.no_resolve {
-            true => (&service_id, &line.node_id),
-            false => (&line.service, &line.node),
+        let (service, node) = if args.no_resolve {
+            (&service_id, &line.node_id)
+        } else {
+            (&line.service, &line.node)
         };
         column.pad(format!("{service}.{}{id}@{node}", place(line))) + &details
     })

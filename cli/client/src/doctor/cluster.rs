@@ -144,9 +144,10 @@ mod tests {
     fn cluster(letters: &str) -> Vec<Node> {
         let node = |(number, letter): (usize, char)| {
             let mut node = Node { id: format!("n{number}"), ..Node::default() };
-            let (state, reachability) = match letter.is_uppercase() {
-                true => (NodeState::Ready, Reachability::Reachable),
-                false => (NodeState::Down, Reachability::Unreachable),
+            let (state, reachability) = if letter.is_uppercase() {
+                (NodeState::Ready, Reachability::Reachable)
+            } else {
+                (NodeState::Down, Reachability::Unreachable)
             };
             node.status.state = state;
             node.spec.availability = (letter == 'd').then_some(Availability::Drain);

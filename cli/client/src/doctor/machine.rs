@@ -110,11 +110,12 @@ pub(super) fn docker(setup: &DaemonSetup) -> Finding {
 /// The programs that only some uses of volumes need. Their lack is no problem before such a use, which then names it.
 pub(super) fn programs() -> Finding {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let state = |program: &str, package: &str, purpose: &str| match std::env::split_paths(&path)
-        .any(|dir| dir.join(program).is_file())
-    {
-        true => format!("{package} is there for {purpose}"),
-        false => format!("{purpose} would need `apt install {package}`"),
+    let state = |program: &str, package: &str, purpose: &str| {
+        if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
+            format!("{package} is there for {purpose}")
+        } else {
+            format!("{purpose} would need `apt install {package}`")
+        }
     };
     let states =
         [state("restic", "restic", "backups"), state("btrfs", "btrfs-progs", "standby copies")];

@@ -160,9 +160,10 @@ fn remove_tree(changes: &mut Changes, path: &str) -> Result<()> {
 fn empty(dir: &Path) -> io::Result<()> {
     std::fs::read_dir(dir)?.try_for_each(|entry| {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => std::fs::remove_dir_all(entry.path()),
-            false => std::fs::remove_file(entry.path()),
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())
+        } else {
+            std::fs::remove_file(entry.path())
         }
     })
 }

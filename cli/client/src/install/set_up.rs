@@ -21,9 +21,10 @@ pub(crate) fn install(args: &InstallArgs, grammar: clap::Command) -> Result<()> 
     }
     let (installation, layout) = (Installation::lock()?, Layout::local());
     let is_new_group = set_up_group(&mut changes, args.user.as_deref())?;
-    let (binary, written) = match installation.is_packaged {
-        true => (PACKAGE_BINARY.into(), Written::default()),
-        false => (layout.binary_path(), write_files(&mut changes, &layout, grammar)?),
+    let (binary, written) = if installation.is_packaged {
+        (PACKAGE_BINARY.into(), Written::default())
+    } else {
+        (layout.binary_path(), write_files(&mut changes, &layout, grammar)?)
     };
     for step in crate::firewall::plan_install()? {
         changes.make(&step, || step.run())?;
@@ -45,9 +46,10 @@ pub(crate) fn install(args: &InstallArgs, grammar: clap::Command) -> Result<()> 
     } else if is_new_group || written.binary || written.units || !unit.runs(&binary) {
         changes.make(format!("restart {UNIT}; containers keep running"), restart)?;
     }
-    let is_ours = match installation.is_packaged {
-        true => PACKAGE_UNITS.iter().any(|path| unit.file.as_os_str() == *path),
-        false => layout.units().iter().any(|file| file.path == unit.file),
+    let is_ours = if installation.is_packaged {
+        PACKAGE_UNITS.iter().any(|path| unit.file.as_os_str() == *path)
+    } else {
+        layout.units().iter().any(|file| file.path == unit.file)
     };
     if !is_ours && unit.file.exists() {
         warn(format!("`{}` takes the place of Shoal's own unit", unit.file.display()));
@@ -81,9 +83,10 @@ struct Written {
 }
 
 fn write_files(changes: &mut Changes, layout: &Layout, grammar: clap::Command) -> Result<Written> {
-    let binary = match system::is_same_file(OWN_BINARY, layout.binary_path()) {
-        true => Vec::new(),
-        false => vec![layout.binary(OWN_BINARY.as_ref())?],
+    let binary = if system::is_same_file(OWN_BINARY, layout.binary_path()) {
+        Vec::new()
+    } else {
+        vec![layout.binary(OWN_BINARY.as_ref())?]
     };
     let written = Written {
         binary: write_each(changes, &binary, 0o755)?,

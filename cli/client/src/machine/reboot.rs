@@ -38,9 +38,10 @@ pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()>
         if let Err(error) = reboot_one(&mut cluster, &baseline, (node, machine), args.force).await {
             let rest: Vec<_> = turns.iter().skip(done + 1).map(|(node, _)| name(node)).collect();
             let error = failure(&machine.name, &error);
-            return Err(match rest.is_empty() {
-                true => error,
-                false => CliError::Refused(format!("{error}\nNot rebooted: {}", rest.join(" "))),
+            return Err(if rest.is_empty() {
+                error
+            } else {
+                CliError::Refused(format!("{error}\nNot rebooted: {}", rest.join(" ")))
             });
         }
         print(&format!("{} is back.\n", machine.name))?;
@@ -79,9 +80,10 @@ async fn reboot_one(
     let booted = wait_for("the machine to boot", BOOT_MAX, async || {
         tokio::time::sleep(LOGIN_PAUSE).await;
         let again = Machine::connect(machine.destination(), &machine.name).await?;
-        match again.facts.boot_id == old_boot.trim() {
-            true => Err(CliError::refused("it has not shut down")),
-            false => Ok(again),
+        if again.facts.boot_id == old_boot.trim() {
+            Err(CliError::refused("it has not shut down"))
+        } else {
+            Ok(again)
         }
     })
     .await?;

@@ -266,8 +266,9 @@ impl Facts {
 }
 
 fn succeeded(action: &str, output: Output) -> Result<String> {
-    match output.succeeded {
-        true => Ok(output.stdout),
-        false => Err(CliError::Refused(format!("failed to {action}\n{}", output.stderr))),
+    if output.succeeded {
+        Ok(output.stdout)
+    } else {
+        Err(CliError::Refused(format!("failed to {action}\n{}", output.stderr)))
     }
 }

@@ -34,9 +34,10 @@ fn scaled(bytes: i64, step: f64, units: [&str; 6], digits: usize) -> String {
 fn significant(value: f64, digits: usize) -> String {
     let whole = value.abs().trunc().to_string().len();
     let text = format!("{:.*}", digits.saturating_sub(whole), value);
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text,
+    if text.contains('.') {
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    } else {
+        text
     }
 }
 

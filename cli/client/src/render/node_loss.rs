@@ -11,12 +11,13 @@ use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let left = loss.managers_left;
     let all = loss.managers;
-    let quorum = match loss.keeps_quorum {
-        true => format!("the quorum holds, with {left} of {all} managers"),
-        false => format!(
+    let quorum = if loss.keeps_quorum {
+        format!("the quorum holds, with {left} of {all} managers")
+    } else {
+        format!(
             "the QUORUM IS LOST, with {left} of {all} managers: other tasks go on running, but none \
              is replaced"
-        ),
+        )
     };
     let services = loss.services.iter().filter_map(service);
     let volumes = loss.volumes.iter().map(|it| volume(it, now));

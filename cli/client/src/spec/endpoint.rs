@@ -73,9 +73,8 @@ pub(crate) fn shown_ports(ports: &[PortConfig]) -> String {
             _ => runs.push((protocol, [published; 2], [target; 2])),
         }
     }
-    let range = |[first, last]: [i64; 2]| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
+    let range = |[first, last]: [i64; 2]| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
     };
     let texts = runs
         .into_iter()

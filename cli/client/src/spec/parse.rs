@@ -78,9 +78,10 @@ pub(crate) fn environment(variables: &[String], files: &[String]) -> Result<Vec<
 
 /// Completes a bare `KEY` from this process's environment. Returns `None` if it is not set there.
 pub(crate) fn variable(text: &str) -> Option<String> {
-    match text.contains('=') {
-        true => Some(text.to_owned()),
-        false => std::env::var(text).ok().map(|value| format!("{text}={value}")),
+    if text.contains('=') {
+        Some(text.to_owned())
+    } else {
+        std::env::var(text).ok().map(|value| format!("{text}={value}"))
     }
 }
 

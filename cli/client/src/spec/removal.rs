@@ -163,9 +163,12 @@ fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
 fn files(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
     use shoal_model::secret::SecretKind::{Config, Secret};
     let path = |text: &str| text.trim_end_matches('/').to_owned();
-    let target = |text: &str| match text.contains('=') && !text.starts_with('/') {
-        true => Ok(path(&super::mount::mount(text)?.target)),
-        false => Ok(path(text)),
+    let target = |text: &str| {
+        if text.contains('=') && !text.starts_with('/') {
+            Ok(path(&super::mount::mount(text)?.target))
+        } else {
+            Ok(path(text))
+        }
     };
     Flag("--mount-rm", &args.mount_rm).remove_as(&mut container.mounts, target, |it| {
         [&it.target, &it.source].map(|text| path(text)).into()

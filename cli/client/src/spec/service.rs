@@ -185,9 +185,8 @@ fn change_capabilities(container: &mut ContainerSpec, args: &UpdateArgs) {
             added.insert(name);
         }
     }
-    let list = |names: BTreeSet<String>| match names.contains("ALL") {
-        true => vec!["ALL".to_owned()],
-        false => names.into_iter().collect(),
+    let list = |names: BTreeSet<String>| {
+        if names.contains("ALL") { vec!["ALL".to_owned()] } else { names.into_iter().collect() }
     };
     container.capability_add = list(added);
     container.capability_drop = list(dropped);

@@ -87,10 +87,13 @@ impl<'a> Writer<'a> {
         match step {
             Step::Enter(name) => self.enter(&name),
             Step::Leave(attributes) => self.leave(&attributes),
-            Step::Keep(name) => match self.advance(&name)? {
-                true => Ok(()),
-                false => Err(invalid("the copy of an earlier pass is gone")),
-            },
+            Step::Keep(name) => {
+                if self.advance(&name)? {
+                    Ok(())
+                } else {
+                    Err(invalid("the copy of an earlier pass is gone"))
+                }
+            }
             Step::Link { name, first } => self.link(&name, &first),
             Step::Special { name, device, target, attributes } => {
                 self.special(&name, device, &target, &attributes)

@@ -196,9 +196,12 @@ impl fmt::Display for Route {
         if self.port != 0 {
             write!(f, ":{}", self.port)?;
         }
-        self.options().iter().try_for_each(|option| match option.contains([',', ';', '"']) {
-            true => write!(f, ",\"{}\"", option.replace('"', "\"\"")),
-            false => write!(f, ",{option}"),
+        self.options().iter().try_for_each(|option| {
+            if option.contains([',', ';', '"']) {
+                write!(f, ",\"{}\"", option.replace('"', "\"\""))
+            } else {
+                write!(f, ",{option}")
+            }
         })
     }
 }

@@ -132,9 +132,10 @@ fn proof_left(
     }
     let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));
     let left = limit.saturating_sub(now.since(new.advanced_at.unwrap_or(new.meta.created_at)));
-    match left.is_zero() {
-        true => Err(MoveError::Stalled { limit, task_error: status.err.clone() }),
-        false => Ok(left),
+    if left.is_zero() {
+        Err(MoveError::Stalled { limit, task_error: status.err.clone() })
+    } else {
+        Ok(left)
     }
 }
 

@@ -76,10 +76,7 @@ impl World {
             return false;
         };
         let mut service = Service::clone(service);
-        let ports = match service.ports.is_empty() {
-            true => vec![port(number)],
-            false => Vec::new(),
-        };
+        let ports = if service.ports.is_empty() { vec![port(number)] } else { Vec::new() };
         service.ports.clone_from(&ports);
         service.spec.endpoint.ports = ports;
         self.apply(vec![StoreAction::Update(Object::Service(Box::new(service)))])

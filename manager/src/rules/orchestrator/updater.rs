@@ -204,9 +204,10 @@ fn miss_deadline(
 
 /// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that task counts.
 fn after_slow_start(status: &UpdateStatus) -> UpdateStatus {
-    match status.state.is_rollback() {
-        true => UpdateStatus::rolling_back(status.started_at, "rollback resumed".to_owned()),
-        false => UpdateStatus::updating(status.started_at),
+    if status.state.is_rollback() {
+        UpdateStatus::rolling_back(status.started_at, "rollback resumed".to_owned())
+    } else {
+        UpdateStatus::updating(status.started_at)
     }
 }
 

@@ -92,9 +92,10 @@ pub(crate) fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result
         return Err(UnfitNode::Closed { node: node.display_name() });
     }
     state.volume_claimants(volume).into_iter().try_for_each(|(_, task)| {
-        let room = match task.needs_network() && node.mesh.is_none() {
-            true => Err(Misfit::OutsideOfMesh),
-            false => check_room(state, task, node, None),
+        let room = if task.needs_network() && node.mesh.is_none() {
+            Err(Misfit::OutsideOfMesh)
+        } else {
+            check_room(state, task, node, None)
         };
         room.map_err(|why| UnfitNode::NoRoom { task: task.name(), node: node.display_name(), why })
     })

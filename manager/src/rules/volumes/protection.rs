@@ -15,12 +15,11 @@ pub(crate) fn declared(state: &State, volume: &Volume) -> Option<VolumePolicy> {
         .iter()
         .filter_map(|(service, task)| declaration(&service.spec.volumes, service, task, name));
     // A service may have no task for a while, and a shared volume binds no slot.
-    let users: Vec<_> = match volume.is_shared() {
-        true => state.live_services().collect(),
-        false => {
-            let bound = volume.bound_slots.iter().filter_map(|slot| state.service(slot.service_id));
-            bound.map(|service| &**service).filter(|service| !service.pending_delete).collect()
-        }
+    let users: Vec<_> = if volume.is_shared() {
+        state.live_services().collect()
+    } else {
+        let bound = volume.bound_slots.iter().filter_map(|slot| state.service(slot.service_id));
+        bound.map(|service| &**service).filter(|service| !service.pending_delete).collect()
     };
     let by_name = users.iter().filter_map(|service| service.spec.volumes.get(name));
     let all: Vec<_> = by_task.chain(by_name).collect();

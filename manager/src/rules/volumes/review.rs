@@ -9,9 +9,10 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> 
     let mut warnings = Vec::from_iter(nested::update_warning(state, spec));
     if spec.task.named_volumes().next().is_some() {
         warnings.extend(writers::warnings(state, spec));
-        warnings.extend(match is_rollback {
-            true => protection::rollback_warnings(state, spec),
-            false => protection::warnings(state, spec),
+        warnings.extend(if is_rollback {
+            protection::rollback_warnings(state, spec)
+        } else {
+            protection::warnings(state, spec)
         });
     }
     // Several nodes may have a volume of one name, and a spec may mount one volume twice.

@@ -316,11 +316,10 @@ impl Spread {
             };
             let mut each: Vec<BoxFuture<'_, _>> = Vec::new();
             for node in nodes {
-                each.push(match node.node_id == own {
-                    true => Box::pin(self.take(order.clone())),
-                    false => {
-                        Box::pin(super::sources::send_for(&self.0.engine, &link, node, &order))
-                    }
+                each.push(if node.node_id == own {
+                    Box::pin(self.take(order.clone()))
+                } else {
+                    Box::pin(super::sources::send_for(&self.0.engine, &link, node, &order))
                 });
             }
             tokio::select! {

@@ -134,9 +134,10 @@ impl Open {
         if self.silence(now) >= self.heartbeat_period * SILENT_PERIODS_MAX {
             return Err(SessionError::Unanswered);
         }
-        let wait = match self.confirmed {
-            true => self.heartbeat_period,
-            false => self.heartbeat_period / FIRST_HEARTBEATS_PER_PERIOD,
+        let wait = if self.confirmed {
+            self.heartbeat_period
+        } else {
+            self.heartbeat_period / FIRST_HEARTBEATS_PER_PERIOD
         };
         self.heartbeat_at = now + wait;
         self.sequence += 1;

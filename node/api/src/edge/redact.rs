@@ -177,9 +177,8 @@ impl Redact for Service {
 impl Redact for Automation {
     fn redacted(self) -> Self {
         // A problem may quote a registry.
-        let note = |note: Note| match note.is_problem {
-            true => Note { text: hidden(&note.text), ..note },
-            false => note,
+        let note = |note: Note| {
+            if note.is_problem { Note { text: hidden(&note.text), ..note } } else { note }
         };
         Self {
             scaling: self.scaling.map(note),

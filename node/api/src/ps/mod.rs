@@ -58,9 +58,10 @@ fn as_tree(processes: &[Process]) -> Vec<(&Process, usize)> {
     let mut children = BTreeMap::<i64, Vec<&Process>>::new();
     let mut stack = Vec::new();
     for process in processes.iter().rev() {
-        match known.contains(&process.parent) {
-            true => children.entry(process.parent).or_default().push(process),
-            false => stack.push((process, 0)),
+        if known.contains(&process.parent) {
+            children.entry(process.parent).or_default().push(process)
+        } else {
+            stack.push((process, 0))
         }
     }
     let mut placed = Vec::new();

@@ -189,9 +189,12 @@ impl Work {
         });
         let mut shown = 0;
         let steps = stream::poll_fn(move |cx| progress.poll_recv(cx));
-        let lines = move |event| match is_structured {
-            true => Vec::from_iter(step_message(event)),
-            false => step_lines(event, &mut shown),
+        let lines = move |event| {
+            if is_structured {
+                Vec::from_iter(step_message(event))
+            } else {
+                step_lines(event, &mut shown)
+            }
         };
         (steps.map(lines).flat_map(stream::iter).boxed(), work)
     }
@@ -204,12 +207,15 @@ impl Work {
     ) -> ApiResult<Running> {
         let Self { api, job, session } = self;
         api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
-        let trace = move |update: Bytes| match is_json {
-            true => Message { rawjson: Some(raw_json(update)), ..Message::default() },
-            false => Message {
-                id: "moby.buildkit.trace".into(),
-                ..Message::aux(Aux::Other(STANDARD.encode(update).into()))
-            },
+        let trace = move |update: Bytes| {
+            if is_json {
+                Message { rawjson: Some(raw_json(update)), ..Message::default() }
+            } else {
+                Message {
+                    id: "moby.buildkit.trace".into(),
+                    ..Message::aux(Aux::Other(STANDARD.encode(update).into()))
+                }
+            }
         };
         let steps = job.updates().map(trace).boxed();
         let work = shoal_spawn::spawn(async move {

@@ -242,10 +242,8 @@ async fn update(
     let mut spec = Box::new(read_spec(&api, body, &at, Some(&stored.spec)).await?);
     let id = stored.id;
     // A spec that was read and written back has none: they are never shown.
-    let kept = match auth_from_previous {
-        true => stored.previous_spec.as_deref(),
-        false => Some(&stored.spec),
-    };
+    let kept =
+        if auth_from_previous { stored.previous_spec.as_deref() } else { Some(&stored.spec) };
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     if !rollback {
         warnings.extend(local_warnings(&api, &spec, Some(&stored.spec)).await);

@@ -124,15 +124,16 @@ pub(super) async fn links(
         };
         let linked = hosts::linked(&record.name, &link.alias, &child);
         if starting && linked.addresses.is_empty() {
-            return Err(EngineError::conflict(match child.state.status.is_running() {
-                true => format!(
+            return Err(EngineError::conflict(if child.state.status.is_running() {
+                format!(
                     "Cannot link to /{}, as it does not belong to the default network",
                     child.name
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "Cannot link to a non running container: /{} AS /{}/{}",
                     child.name, record.name, link.alias
-                ),
+                )
             }));
         }
         found.push(linked);

@@ -160,11 +160,10 @@ fn unpack(
     mut tar: ChunkReader,
     options: ArchivePutOptions,
 ) -> Result<()> {
-    let owner = match options.copy_uid_gid && !info.config.user.is_empty() {
-        true => {
-            Some(crate::images::rootfs::accounts(&place.root)?.resolve(&info.config.user, &[])?)
-        }
-        false => None,
+    let owner = if options.copy_uid_gid && !info.config.user.is_empty() {
+        Some(crate::images::rootfs::accounts(&place.root)?.resolve(&info.config.user, &[])?)
+    } else {
+        None
     };
     let clash = if options.no_overwrite_dir_non_dir { Clash::Refuse } else { Clash::Replace };
     let mut extractor = Extractor::new(&place.root, &place.path, clash);

@@ -121,10 +121,8 @@ impl EngineHandle {
         match tokio::time::timeout(DISTRIBUTION_WAIT_MAX, asked).await {
             Ok(Ok(found)) => Ok(found),
             Ok(Err(err)) => {
-                let kind = match err.is_retryable() {
-                    true => ErrorKind::Unavailable,
-                    false => ErrorKind::NotFound,
-                };
+                let kind =
+                    if err.is_retryable() { ErrorKind::Unavailable } else { ErrorKind::NotFound };
                 Err(image_error(kind)(&err))
             }
             Err(_) => Err(EngineError::Image {

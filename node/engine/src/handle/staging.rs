@@ -161,9 +161,10 @@ impl EngineHandle {
             let is_on_disk = !info.is_elsewhere();
             let is_readable =
                 !is_on_disk || (btrfs::mount(&home).is_ok() && info.mountpoint.exists());
-            let (layout, data) = match is_on_disk {
-                true => (btrfs::layout(&home), dir.real_data(&info.name)),
-                false => (Layout::Directory, info.mountpoint),
+            let (layout, data) = if is_on_disk {
+                (btrfs::layout(&home), dir.real_data(&info.name))
+            } else {
+                (Layout::Directory, info.mountpoint)
             };
             Ok(Some(LocalVolume {
                 stamp: Stamp::read(&home)?,

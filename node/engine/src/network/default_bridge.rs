@@ -222,9 +222,10 @@ impl Networks {
     }
 
     fn fixed_range(&self, ipv6: bool) -> Option<IpNet> {
-        match ipv6 {
-            false => self.options.fixed_cidr.map(|range| range.trunc().into()),
-            true => self.options.fixed_cidr_v6.map(|range| range.trunc().into()),
+        if ipv6 {
+            self.options.fixed_cidr_v6.map(|range| range.trunc().into())
+        } else {
+            self.options.fixed_cidr.map(|range| range.trunc().into())
         }
     }
 
@@ -238,9 +239,10 @@ impl Networks {
         free: &mut Subnets,
     ) -> Result<Pool> {
         let own = &self.options;
-        let (address, router) = match ipv6 {
-            false => (own.bip.map(IpNet::V4), own.default_gateway.map(IpAddr::V4)),
-            true => (own.bip6.map(IpNet::V6), own.default_gateway_v6.map(IpAddr::V6)),
+        let (address, router) = if ipv6 {
+            (own.bip6.map(IpNet::V6), own.default_gateway_v6.map(IpAddr::V6))
+        } else {
+            (own.bip.map(IpNet::V4), own.default_gateway.map(IpAddr::V4))
         };
         let range = self.fixed_range(ipv6);
         let fitting = theirs.iter().find(|net| range.is_some_and(|range| overlap(net, &range)));

@@ -33,10 +33,7 @@ pub(super) fn define(
             network.name
         )));
     }
-    let (ipv4, ipv6) = match inherit(&mut network, known)? {
-        true => (None, None),
-        false => (ipv4, ipv6),
-    };
+    let (ipv4, ipv6) = if inherit(&mut network, known)? { (None, None) } else { (ipv4, ipv6) };
     for (key, value) in
         options.default_network_opts.get(network.driver.as_str()).into_iter().flatten()
     {

@@ -256,9 +256,10 @@ impl Registry {
         let own =
             own.transpose().map_err(|(path, err)| RegistryError::Certificates { path, err })?;
         let Certificates { authorities, identity } = own.unwrap_or_default();
-        let trust = match is_insecure(options, host).await {
-            true => Trust::Anyone,
-            false => Trust::Authorities(authorities),
+        let trust = if is_insecure(options, host).await {
+            Trust::Anyone
+        } else {
+            Trust::Authorities(authorities)
         };
         let settings = options.registries.borrow().clone();
         let retries_max = settings.retries_max.unwrap_or(RETRIES_MAX);
@@ -562,10 +563,7 @@ async fn answers_in_plain_http(host: &str) -> bool {
     let ask = async {
         let named = host.rsplit(':').next();
         let has_port = named.is_some_and(|port| port.parse::<u16>().is_ok());
-        let address = match has_port {
-            true => host.to_owned(),
-            false => format!("{host}:80"),
-        };
+        let address = if has_port { host.to_owned() } else { format!("{host}:80") };
         let stream = tokio::net::TcpStream::connect(address).await?;
         let request = hyper::Request::get("/v2/").header(header::HOST, host).body(Bytes::new());
         let answer = shoal_http::exchange(stream, request.map_err(io::Error::other)?, 0).await?;

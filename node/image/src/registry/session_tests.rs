@@ -50,14 +50,20 @@ fn session(origin: &str, trust: Trust, proxy: &str) -> Session {
 #[tokio::test]
 async fn the_target_of_a_redirect_gets_no_credentials_even_if_it_asks() {
     let (thief, stolen) = server(|_| "200 OK".to_owned()).await;
-    let (storage, seen) = server(move |head| match head.contains("/blob") {
-        true => "200 OK".to_owned(),
-        false => format!("401 No\r\nwww-authenticate: Bearer realm=\"{thief}\""),
+    let (storage, seen) = server(move |head| {
+        if head.contains("/blob") {
+            "200 OK".to_owned()
+        } else {
+            format!("401 No\r\nwww-authenticate: Bearer realm=\"{thief}\"")
+        }
     })
     .await;
-    let (registry, _) = server(move |head| match head.contains("authorization: basic") {
-        true => format!("307 There\r\nlocation: {storage}{}", head.split(' ').nth(1).unwrap()),
-        false => "401 No\r\nwww-authenticate: Basic realm=\"r\"".to_owned(),
+    let (registry, _) = server(move |head| {
+        if head.contains("authorization: basic") {
+            format!("307 There\r\nlocation: {storage}{}", head.split(' ').nth(1).unwrap())
+        } else {
+            "401 No\r\nwww-authenticate: Basic realm=\"r\"".to_owned()
+        }
     })
     .await;
     let session = session(&registry, Trust::Anyone, "");
@@ -71,9 +77,12 @@ async fn the_target_of_a_redirect_gets_no_credentials_even_if_it_asks() {
 
 #[tokio::test]
 async fn redirects_and_bodies_are_bounded() {
-    let (origin, _) = server(|head| match head.contains("/loop") {
-        true => "302 Again\r\nlocation: loop".to_owned(),
-        false => "200 OK".to_owned(),
+    let (origin, _) = server(|head| {
+        if head.contains("/loop") {
+            "302 Again\r\nlocation: loop".to_owned()
+        } else {
+            "200 OK".to_owned()
+        }
     })
     .await;
     let session = session(&origin, Trust::Anyone, "");

@@ -266,9 +266,10 @@ impl Intake {
             staged
         {
             let found = Arc::clone(part).digest().await.map_err(LayerError::Read)?;
-            staged = match found == part.blob {
-                true => self.unpack(layer, part, u64::MAX).await,
-                false => Err(LayerError::BlobDigest { expected: part.blob.clone(), found }),
+            staged = if found == part.blob {
+                self.unpack(layer, part, u64::MAX).await
+            } else {
+                Err(LayerError::BlobDigest { expected: part.blob.clone(), found })
             };
         }
         match staged {

@@ -295,9 +295,8 @@ fn faulty(
     (method, path): (&'static str, &'static str),
     fault: Fault,
 ) -> Meddler {
-    Meddler::start(&registry.host, move |request, forward| match request.is(method, path) {
-        true => fault(request, forward),
-        false => honest(request, forward),
+    Meddler::start(&registry.host, move |request, forward| {
+        if request.is(method, path) { fault(request, forward) } else { honest(request, forward) }
     })
 }
 

@@ -104,15 +104,9 @@ fn stdio(bundle: &Bundle, spec: &ExecSpec, fds: Vec<OwnedFd>) -> Result<ExecStdi
     if spec.process.terminal().unwrap_or(false) {
         return Ok(ExecStdio::Terminal(StreamFd::new(next()?).map_err(failed)?));
     }
-    let stdin = match spec.stdin {
-        true => Some(StreamFd::new(next()?).map_err(failed)?),
-        false => None,
-    };
+    let stdin = if spec.stdin { Some(StreamFd::new(next()?).map_err(failed)?) } else { None };
     let mut receiver = |wanted: bool| -> Result<Option<StreamFd>, ShimError> {
-        match wanted {
-            true => Ok(Some(StreamFd::new(next()?).map_err(failed)?)),
-            false => Ok(None),
-        }
+        if wanted { Ok(Some(StreamFd::new(next()?).map_err(failed)?)) } else { Ok(None) }
     };
     Ok(ExecStdio::Pipes { stdin, stdout: receiver(spec.stdout)?, stderr: receiver(spec.stderr)? })
 }

@@ -145,9 +145,10 @@ fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result
     let null = devices::open_null()?;
     // The process 1 of `--init` executes no program, so it enters the profile itself. Otherwise the container's
     // processes could not signal it.
-    let (at_exec, at_once) = match context.shim.init {
-        true => (None, Some(Transition::at_once(process)?)),
-        false => (Some(Transition::at_exec(process)?), None),
+    let (at_exec, at_once) = if context.shim.init {
+        (None, Some(Transition::at_once(process)?))
+    } else {
+        (Some(Transition::at_exec(process)?), None)
     };
     let remap = context.shim.remap.as_ref().map(Remap::begin).transpose()?;
     let mut system = build_root(context, sync, remap.as_ref())?;

@@ -489,11 +489,12 @@ async fn lock_folder(folder: PathBuf) -> Result<File> {
 fn require_unused(folder: &Path) -> Result<()> {
     let is_used =
         |part: &&str| fs::read_dir(folder.join(part)).is_ok_and(|mut it| it.next().is_some());
-    match ["keys", "snapshots", "index"].iter().any(is_used) {
-        false => Ok(()),
-        true => Err(VolumeError::Failed(format!(
+    if ["keys", "snapshots", "index"].iter().any(is_used) {
+        Err(VolumeError::Failed(format!(
             "repository `{}` is damaged: it has lost its file `config`: bring that back, or use another folder",
             folder.display()
-        ))),
+        )))
+    } else {
+        Ok(())
     }
 }

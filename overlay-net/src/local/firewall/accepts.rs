@@ -40,9 +40,10 @@ impl Accepts<'_> {
         let mut result = Ok(());
         let chains = firewall.chains(Hook::Forward).chain(firewall.chains(Hook::Input));
         for (table, base) in chains.filter(|(table, _)| !table.is_of_firewalld()) {
-            let wanted = match drops_by_default(table, base, Link::default()) {
-                true => self.rules(table, base.hook),
-                false => Vec::new(),
+            let wanted = if drops_by_default(table, base, Link::default()) {
+                self.rules(table, base.hook)
+            } else {
+                Vec::new()
             };
             let present = table.rules(&base.name);
             let mut batch = Batch::new(table.family, &table.name);

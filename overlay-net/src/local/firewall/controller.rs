@@ -86,9 +86,10 @@ impl FirewallController {
             Ok(firewall) => firewall,
             Err(err) => return vec![format!("the host's firewall can't be read: {}", chain(&err))],
         };
-        let way_out = match self.0.manage {
-            true => "the daemon can't change it",
-            false => "the daemon does that, unless `--manage-firewall` or `--iptables` is false",
+        let way_out = if self.0.manage {
+            "the daemon can't change it"
+        } else {
+            "the daemon does that, unless `--manage-firewall` or `--iptables` is false"
         };
         let mut warnings = Firewall::legacy_warnings();
         for link in self.state().links.clone().iter().map(OwnLink::pattern) {
@@ -148,9 +149,10 @@ impl FirewallController {
     }
 
     fn write_gate(&self, state: &mut State, firewall: &Firewall) -> Result<(), NftError> {
-        let mut gate = match self.0.open_published_ports {
-            true => Gate::new(),
-            false => gate::plan(firewall, &state.links),
+        let mut gate = if self.0.open_published_ports {
+            Gate::new()
+        } else {
+            gate::plan(firewall, &state.links)
         };
         let mut outlived = state.gate.clone();
         outlived.retain(|name, _| !gate.contains_key(name));

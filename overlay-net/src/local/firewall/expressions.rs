@@ -198,9 +198,10 @@ impl Machine<'_> {
     }
 
     fn require(&mut self, condition: &Condition, inverted: bool) -> Option<()> {
-        self.condition = match inverted {
-            true => self.condition.without(condition),
-            false => self.condition.and(condition),
+        self.condition = if inverted {
+            self.condition.without(condition)
+        } else {
+            self.condition.and(condition)
         };
         Some(())
     }

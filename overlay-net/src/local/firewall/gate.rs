@@ -143,9 +143,10 @@ fn matching(family: Family, transport: Transport, flows: &Flows) -> Vec<Rule> {
     let to_ports = ports.spans().iter().map(|(first, last)| {
         let [first, last] = [first, last].map(|number| leading_bytes(*number, 2));
         let rule = rule.clone().with(Expr::original_port(REG0));
-        match first == last {
-            true => rule.with(Expr::equals(REG0, &first)),
-            false => rule.with(Expr::at_least(REG0, &first)).with(Expr::at_most(REG0, &last)),
+        if first == last {
+            rule.with(Expr::equals(REG0, &first))
+        } else {
+            rule.with(Expr::at_least(REG0, &first)).with(Expr::at_most(REG0, &last))
         }
     });
     to_ports.collect()

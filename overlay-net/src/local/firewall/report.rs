@@ -56,10 +56,8 @@ impl Firewall {
     /// The kernel has no nftables, or the caller is not root.
     pub fn read() -> Result<Self, NftError> {
         let tables = tables::read()?;
-        let links = match tables.is_empty() {
-            true => BTreeMap::new(),
-            false => links().map_err(NftError::Socket)?,
-        };
+        let links =
+            if tables.is_empty() { BTreeMap::new() } else { links().map_err(NftError::Socket)? };
         let uplink = uplink_name().and_then(|name| links.values().find(|link| link.name == name));
         Ok(Self { uplink: uplink.cloned().unwrap_or_default(), tables, links })
     }
