@@ -29,7 +29,7 @@ fn page_files() -> io::Result<Vec<String>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dist.canonicalize()?)? {
         let entry = entry?;
-        if let Some(name) = entry.file_name().to_str().and_then(|it| it.strip_suffix(".gz")) {
+        if let Some(name) = entry.file_name().to_str().and_then(|text| text.strip_suffix(".gz")) {
             files.push(format!("({name:?}, include_bytes!({:?})),", entry.path()));
         }
     }

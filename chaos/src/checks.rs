@@ -92,7 +92,9 @@ impl Watch {
         let service = state.service(task.service_id);
         let home = task.node_id.and_then(|id| state.node(id));
         let by_a_user = task.desired == TaskState::Remove
-            || service.is_none_or(|it| it.pending_delete || it.spec_version > task.spec_version)
+            || service.is_none_or(|service| {
+                service.pending_delete || service.spec_version > task.spec_version
+            })
             || home.is_none_or(|home| home.spec.availability == Availability::Drain)
             || world.must_leave(node);
         let replaced = state.tasks_by_service(task.service_id).any(|other| {

@@ -67,7 +67,9 @@ impl Page {
 }
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help")
+    command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set() && subcommand.get_name() != "help")
 }
 
 fn about(command: &Command) -> String {
@@ -87,8 +89,9 @@ fn index(path: &str, command: &Command) -> String {
 }
 
 fn flags(command: &Command) -> String {
-    let shown =
-        command.get_arguments().filter(|it| !it.is_hide_set() && it.get_long() != Some("help"));
+    let shown = command
+        .get_arguments()
+        .filter(|argument| !argument.is_hide_set() && argument.get_long() != Some("help"));
     match shown.map(flag).collect::<String>() {
         rows if rows.is_empty() => rows,
         rows => format!("| argument | meaning |\n|---|---|\n{rows}"),
@@ -101,13 +104,14 @@ fn flag(arg: &Arg) -> String {
     let mut meaning = escaped(&arg.get_help().map(ToString::to_string).unwrap_or_default());
     if arg.get_action().takes_values() {
         let values = arg.get_possible_values();
-        let values =
-            values.iter().filter(|it| !it.is_hide_set() && !arg.is_hide_possible_values_set());
-        let values: Vec<_> = values.map(|it| format!("`{}`", it.get_name())).collect();
+        let values = values
+            .iter()
+            .filter(|value| !value.is_hide_set() && !arg.is_hide_possible_values_set());
+        let values: Vec<_> = values.map(|value| format!("`{}`", value.get_name())).collect();
         if !values.is_empty() {
             meaning += &format!(". One of {}", values.join(", "));
         }
-        for default in arg.get_default_values().iter().filter(|it| !it.is_empty()) {
+        for default in arg.get_default_values().iter().filter(|value| !value.is_empty()) {
             meaning += &format!(". Default: `{}`", default.to_string_lossy());
         }
     }

@@ -38,7 +38,7 @@ pub(crate) async fn probe(
 pub(crate) fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Option<String> {
     let silent = voters.iter().filter(|member| !member.reachable);
     let missing: Vec<_> =
-        silent.map(|it| format!("`{}` ({})", name(it.node_id), it.addr)).collect();
+        silent.map(|voter| format!("`{}` ({})", name(voter.node_id), voter.addr)).collect();
     let all = voters.len();
     let needed = voters.len() / 2 + 1;
     let reachable = all - missing.len();

@@ -128,6 +128,6 @@ impl VolumeFeeds {
         let guard = self.term();
         let report =
             guard.as_ref().and_then(|term| term.feeds.get(&volume.node_id)?.1.get(&volume.id));
-        report.is_some_and(|it| it.epoch == volume.epoch && it.held.is_none())
+        report.is_some_and(|report| report.epoch == volume.epoch && report.held.is_none())
     }
 }

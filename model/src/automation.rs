@@ -87,7 +87,8 @@ impl Automation {
     /// Notes a rollback from the image of `old` to that of `new`, if they differ.
     pub fn note_rollback(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
         let restored = new.image_digest();
-        let Some(left) = old.image_digest().filter(|it| Some(it) != restored.as_ref()) else {
+        let Some(left) = old.image_digest().filter(|digest| Some(digest) != restored.as_ref())
+        else {
             return;
         };
         self.rolled_back.retain(|known| *known != left && Some(known) != restored.as_ref());

@@ -351,7 +351,7 @@ impl Cluster {
     /// Records that a node is losing the manager role.
     pub fn note_demotion(&mut self, node_id: NodeId, name: String) {
         let former = &mut self.former_managers;
-        former.retain(|it| it.node_id != node_id);
+        former.retain(|manager| manager.node_id != node_id);
         former.push(FormerManager { node_id, name, is_being_shut_out: false });
         former.drain(..former.len().saturating_sub(FORMER_MANAGERS_MAX));
     }
@@ -360,7 +360,9 @@ impl Cluster {
     pub fn external_cas_of<'a>(&'a self, root: &'a RootCa) -> impl Iterator<Item = &'a ExternalCa> {
         let current = &self.root_ca.certificate_der;
         let all = self.spec.external_cas.iter();
-        all.filter(move |it| *it.root_der.as_ref().unwrap_or(current) == root.certificate_der)
+        all.filter(move |external_ca| {
+            *external_ca.root_der.as_ref().unwrap_or(current) == root.certificate_der
+        })
     }
 
     /// The times that are in force.

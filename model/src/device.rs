@@ -25,7 +25,8 @@ impl<'a> Device<'a> {
             [host, inside, permissions] => (host, inside, permissions),
             _ => return None,
         };
-        let known = !permissions.is_empty() && permissions.chars().all(|it| "rwm".contains(it));
+        let known = !permissions.is_empty()
+            && permissions.chars().all(|character| "rwm".contains(character));
         (known && container_path.starts_with('/')).then_some(Self::Node {
             host_path,
             container_path,

@@ -70,9 +70,9 @@ impl Program {
     /// `lookups` names further functions of one text, which the caller of [`Self::run`] answers.
     pub(crate) fn parse(source: &[u8], lookups: &[&'static str]) -> Result<Self, TemplateFailure> {
         let source = encode(source);
-        let actions = source.split("{{").map(|it| it.trim_start_matches('-').trim_start());
-        let elses = actions.filter_map(|it| it.strip_prefix("else"));
-        if elses.filter(|it| !it.trim_start().starts_with(['}', '-'])).count() > ELSE_IFS_MAX {
+        let actions = source.split("{{").map(|part| part.trim_start_matches('-').trim_start());
+        let elses = actions.filter_map(|action| action.strip_prefix("else"));
+        if elses.filter(|rest| !rest.trim_start().starts_with(['}', '-'])).count() > ELSE_IFS_MAX {
             return Err(TemplateFailure { line: 1, problem: "it has more than 64 `else if`" });
         }
         check_balance(&source)?;
@@ -139,7 +139,7 @@ fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), TemplateFailu
 fn check_balance(source: &str) -> Result<(), TemplateFailure> {
     let lines = source.matches('\n').count() + 1;
     let parsed = parse_tree(&format!("{source}\n{{{{0}}}}"));
-    let (main, _) = parsed.map_err(|it| TemplateFailure { line: it.line.min(lines), ..it })?;
+    let (main, _) = parsed.map_err(|err| TemplateFailure { line: err.line.min(lines), ..err })?;
     match main.nodes.last() {
         Some(Node::Action(last)) if last.pos.line > lines => Ok(()),
         _ => Err(TemplateFailure {
@@ -262,8 +262,8 @@ fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     let longest = values.iter().map(bytes_of).max().unwrap_or(0);
     for verb in format.split('%').skip(1) {
         let flags = verb.split(char::is_alphabetic).next().unwrap_or_default();
-        let numbers = flags.split(|it: char| !it.is_ascii_digit()).filter(|it| !it.is_empty());
-        let widest = numbers.map(|it| it.parse().unwrap_or(usize::MAX)).max().unwrap_or(0);
+        let numbers = flags.split(|it: char| !it.is_ascii_digit()).filter(|part| !part.is_empty());
+        let widest = numbers.map(|part| part.parse().unwrap_or(usize::MAX)).max().unwrap_or(0);
         let width = if flags.contains('*') { PRINTF_WIDTH_MAX } else { widest };
         run.pay(longest + width.min(PRINTF_WIDTH_MAX))?;
     }

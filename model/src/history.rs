@@ -58,7 +58,8 @@ impl History {
     pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
         (self.replaced, self.changed_at, self.author) = (version.number, Some(now), None);
         self.earlier.push(version);
-        let bytes = |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |it| it.len());
+        let bytes =
+            |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |bytes| bytes.len());
         while self.earlier.len() > VERSIONS_MAX || bytes(&self.earlier) > BYTES_MAX {
             if self.forget_oldest().is_none() {
                 break;

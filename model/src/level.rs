@@ -55,7 +55,8 @@ pub fn refusal(supported: u32, level: u32) -> Option<String> {
 
 /// A line for `info` while an upgrade is unfinished.
 pub fn warning(nodes: &[&Node], level: u32) -> Option<String> {
-    let described: Vec<_> = nodes.iter().copied().filter(|it| it.description.is_some()).collect();
+    let described: Vec<_> =
+        nodes.iter().copied().filter(|node| node.description.is_some()).collect();
     if let Some(names) = names(&described, |node| of_node(node) < level) {
         return Some(format!("nodes below feature level {level} are refused: upgrade {names}"));
     }

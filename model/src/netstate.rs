@@ -443,8 +443,9 @@ impl NetState {
         let daemons = self.daemons.values().cloned().map(NetRecord::Daemon);
         let routed = self.routed.values().cloned().map(NetRecord::Routed);
         let proxy = self.proxy.own.iter().cloned().map(NetRecord::Proxy);
-        let routes = self.proxy.routes.values().map(|it| NetRecord::Routes(NetRoutes::clone(it)));
-        let sites = self.proxy.sites.values().map(|it| NetRecord::Site(NetSite::clone(it)));
+        let routes =
+            self.proxy.routes.values().map(|route| NetRecord::Routes(NetRoutes::clone(route)));
+        let sites = self.proxy.sites.values().map(|site| NetRecord::Site(NetSite::clone(site)));
         let mesh = nodes.chain(networks).chain(leases).chain(services).chain(endpoints);
         mesh.chain(daemons).chain(routed).chain(proxy).chain(routes).chain(sites)
     }

@@ -70,14 +70,15 @@ fn add_port_sharers(states: [&NetState; 2], services: &mut BTreeSet<ServiceId>) 
     };
     loop {
         let known =
-            states.iter().flat_map(|it| services.iter().filter_map(|id| it.services.get(id)));
+            states.iter().flat_map(|state| services.iter().filter_map(|id| state.services.get(id)));
         let ports: BTreeSet<_> = known.flat_map(ports_of).collect();
         if ports.is_empty() {
             return;
         }
         let count = services.len();
         let all = states.iter().flat_map(|state| state.services.values());
-        let sharers = all.filter(|it| ports_of(it).iter().any(|port| ports.contains(port)));
+        let sharers =
+            all.filter(|service| ports_of(service).iter().any(|port| ports.contains(port)));
         services.extend(sharers.map(|service| service.id));
         if services.len() == count {
             return;

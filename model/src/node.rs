@@ -197,7 +197,7 @@ pub struct Node {
 impl Node {
     /// The volume plugins that it has reported.
     pub fn volume_plugins(&self) -> &[crate::storage::support::VolumePlugin] {
-        self.description.as_ref().map_or(&[], |it| &it.volumes.plugins)
+        self.description.as_ref().map_or(&[], |description| &description.volumes.plugins)
     }
 
     /// The name that a user sees: the given one, else the host name, else the id.

@@ -249,7 +249,9 @@ impl FromStr for PathPrefix {
         let path = text.strip_suffix('/').unwrap_or(text);
         let is_segment = |segment: &str| {
             !matches!(segment, "" | "." | "..")
-                && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~@+".contains(&it))
+                && segment
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-._~@+".contains(&byte))
         };
         let is_valid = path.len() <= PATH_BYTES_MAX
             && path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment));

@@ -170,7 +170,8 @@ impl Service {
 
     /// The settings of the update or rollback in progress.
     pub fn rollout(&self) -> &UpdateConfig {
-        let rolls_back = self.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
+        let rolls_back =
+            self.update_status.as_ref().is_some_and(|status| status.state.is_rollback());
         if rolls_back && self.spec.has_rollback { &self.spec.rollback } else { &self.spec.update }
     }
 
@@ -252,7 +253,10 @@ impl Service {
     pub fn fallback_spec(&self) -> Option<ServiceSpec> {
         let previous = self.previous_spec.as_deref();
         match self.last_good_spec() {
-            Some(good) if previous.is_none_or(|it| history::restored(good, it) != *it) => {
+            Some(good)
+                if previous
+                    .is_none_or(|previous| history::restored(good, previous) != *previous) =>
+            {
                 Some(history::restored(good, &self.spec))
             }
             Some(_) | None => previous.cloned(),

@@ -627,7 +627,11 @@ impl ServiceSpec {
     pub fn why_immovable(&self) -> Option<&'static str> {
         let task = &self.task;
         let has_data = task.writes_data()
-            || task.container.mounts.iter().any(|it| matches!(it.kind, MountKind::Volume { .. }));
+            || task
+                .container
+                .mounts
+                .iter()
+                .any(|mount| matches!(mount.kind, MountKind::Volume { .. }));
         let is_local = task.node_network == Some(NodeNetwork::Host)
             || !task.local_networks.is_empty()
             || self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);

@@ -146,8 +146,8 @@ impl<'a> Placeholder<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let label = || {
             if let Some(key) = text.strip_prefix(".Service.Labels.") {
-                let is_name =
-                    !key.is_empty() && key.chars().all(|it| it.is_alphanumeric() || it == '_');
+                let is_name = !key.is_empty()
+                    && key.chars().all(|character| character.is_alphanumeric() || character == '_');
                 return is_name.then_some(Self::ServiceLabel(key));
             }
             let key = text.strip_prefix("index")?.trim_start().strip_prefix(".Service.Labels")?;
@@ -470,7 +470,7 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
 /// A template runs before its task has a node, so it can only print the fields of `.Node`, for [`for_node`] to find in
 /// what it has `made`. A condition or a function would silently get the placeholder in place of the value.
 fn check_use_of_node(text: &str, made: &str) -> Result<(), TemplateError> {
-    let actions = text.split(OPEN).skip(1).filter_map(|it| it.split(CLOSE).next());
+    let actions = text.split(OPEN).skip(1).filter_map(|part| part.split(CLOSE).next());
     let is_plain = |action: &str| {
         Placeholder::parse(action.trim_matches(['-', ' '])).is_some() && pieces(made).is_ok()
     };
@@ -498,7 +498,10 @@ fn check_volume(mount: &Mount, is_global: bool) -> Result<(), TemplateError> {
         Ok::<_, UnknownPlaceholder>((finest, of_node))
     };
     let (named, mut of_node) = grain(name).map_err(TemplateError::Placeholder)?;
-    let settings = options.iter().map(|it| (it, true)).chain(labels.iter().map(|it| (it, false)));
+    let settings = options
+        .iter()
+        .map(|option| (option, true))
+        .chain(labels.iter().map(|label| (label, false)));
     for ((key, text), is_option) in settings {
         let key = || key.escape_debug().to_string();
         let invalid = |_| TemplateError::VolumeSetting { key: key() };
@@ -673,7 +676,7 @@ mod tests {
         };
         let check = |text: &str, expected: Result<&str, &str>| {
             let expected =
-                expected.map(str::to_owned).map_err(|it| UnknownPlaceholder(it.to_owned()));
+                expected.map(str::to_owned).map_err(|err| UnknownPlaceholder(err.to_owned()));
             let mut made = text.to_owned();
             Budget(100).fill([&mut made].into_iter(), &value, None).unwrap();
             assert_eq!(pieces(text).map(|_| made), expected, "{text}");

@@ -93,8 +93,9 @@ pub fn best_move(
     });
     let targets = scale.best_of_each_kind(able);
     sources.into_iter().find_map(|(here, from)| {
-        let costs =
-            targets.iter().filter_map(|it| Some((scale.cost(*it, Some(from))?, it.node.id)));
+        let costs = targets
+            .iter()
+            .filter_map(|target| Some((scale.cost(*target, Some(from))?, target.node.id)));
         let (there, to) = costs.min().filter(|(there, _)| *there < here)?;
         let gain = match (here.breaks_rule, there.spread < here.spread) {
             (true, _) => Gain::Rule,
@@ -142,7 +143,7 @@ impl<'a> Scale<'a> {
     }
 
     fn path(&self, node: &Node) -> Vec<String> {
-        let value = |key: &Option<Key>| key.as_ref().map(|it| it.value(node).into_owned());
+        let value = |key: &Option<Key>| key.as_ref().map(|key| key.value(node).into_owned());
         self.keys.iter().map(|key| value(key).unwrap_or_default()).collect()
     }
 
@@ -150,7 +151,7 @@ impl<'a> Scale<'a> {
     fn cost(&self, candidate: Candidate<'_>, leaving: Option<&Node>) -> Option<Cost> {
         let node = candidate.node.node()?;
         let path = self.path(node);
-        let left = leaving.map(|it| self.path(it)).unwrap_or_default();
+        let left = leaving.map(|node| self.path(node)).unwrap_or_default();
         let branches = (1..=path.len()).map(|depth| {
             let tasks = self.branches.get(&path[..depth]).copied().unwrap_or(0);
             tasks.saturating_sub(left.starts_with(&path[..depth]).into())
@@ -175,8 +176,11 @@ impl<'a> Scale<'a> {
             let Some((node, cost)) = candidate.node.node().zip(self.cost(candidate, None)) else {
                 continue;
             };
-            let own = self.request.relations.iter().filter(|it| self.request.is_own(it));
-            let places = own.filter(|it| it.affinity.label.is_some()).map(|it| it.place_of(node));
+            let own =
+                self.request.relations.iter().filter(|relation| self.request.is_own(relation));
+            let places = own
+                .filter(|relation| relation.affinity.label.is_some())
+                .map(|relation| relation.place_of(node));
             let kind = (self.path(node), places.collect::<Vec<_>>());
             if best.get(&kind).is_none_or(|(least, _)| cost < *least) {
                 best.insert(kind, (cost, candidate));

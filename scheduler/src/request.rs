@@ -49,7 +49,9 @@ impl TaskRequest {
     }
 
     fn names_others(&self) -> bool {
-        self.relations.iter().any(|it| it.declared_by.is_none() && !self.is_own(it))
+        self.relations
+            .iter()
+            .any(|relation| relation.declared_by.is_none() && !self.is_own(relation))
     }
 
     /// Whether the relation is between the tasks of the service itself.

@@ -39,7 +39,7 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
     while placed < plan.placements.len() {
         placed = plan.placements.len();
         for group in &left {
-            if group[0].relations.iter().any(|it| it.is_near() && it.is_rule()) {
+            if group[0].relations.iter().any(|relation| relation.is_near() && relation.is_rule()) {
                 freed.clear();
                 freed.extend(group.iter().filter(|r| !cluster.is_placed(r)));
                 place_group(cluster, &freed, now, &mut plan.placements);
@@ -133,7 +133,8 @@ fn place_group(
     free.retain(|request| !cluster.is_placed(request));
     let walked = walk(cluster, &free, &scope, placements);
     // Each task of a service that is apart from itself changes what the filters say about the next.
-    let at_once = if first.relations.iter().any(|it| first.is_own(it)) { 1 } else { group.len() };
+    let at_once =
+        if first.relations.iter().any(|relation| first.is_own(relation)) { 1 } else { group.len() };
     for part in free[walked..].chunks(at_once) {
         let before = placements.len();
         rank(cluster, part, &scope, placements);

@@ -113,5 +113,5 @@ fn mounted(request: &TaskRequest) -> impl Iterator<Item = &str> {
 /// Whether the task's mount says where the volume's data is, so that any node could mount it.
 fn describes(request: &TaskRequest, volume: &str) -> bool {
     let mount = request.spec.mount_of(volume);
-    mount.is_some_and(|it| it.plugin().is_some() || it.is_shared(&[]))
+    mount.is_some_and(|mount| mount.plugin().is_some() || mount.is_shared(&[]))
 }

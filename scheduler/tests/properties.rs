@@ -182,15 +182,21 @@ fn request(world: &World, task: &Task) -> TaskRequest {
 }
 
 fn waiting(world: &World) -> Vec<TaskRequest> {
-    world.tasks.iter().filter(|task| task.node_id.is_none()).map(|it| request(world, it)).collect()
+    world
+        .tasks
+        .iter()
+        .filter(|task| task.node_id.is_none())
+        .map(|task| request(world, task))
+        .collect()
 }
 
 /// Whether the task would break a rule on the node, counted from the objects.
 fn breaks_rule(world: &World, task: &Task, node: &Node) -> bool {
     let has = |service: ServiceId, affinity: &Affinity| {
-        let others = world.tasks.iter().filter(|it| it.service_id == service && it.id != task.id);
+        let others =
+            world.tasks.iter().filter(|other| other.service_id == service && other.id != task.id);
         let mut nodes =
-            others.filter_map(|it| world.nodes.iter().find(|n| Some(n.id) == it.node_id));
+            others.filter_map(|task| world.nodes.iter().find(|n| Some(n.id) == task.node_id));
         nodes.any(|other| {
             let is_same_zone = affinity.label.is_some() && other.spec.labels == node.spec.labels;
             !other.is_down() && (other.id == node.id || is_same_zone)
@@ -220,7 +226,7 @@ fn put(world: &mut World, position: usize, node_id: NodeId) {
 fn next_move(world: &World) -> Option<(usize, NodeId, Gain)> {
     let cluster = view(world);
     world.tasks.chunk_by(|a, b| a.service_id == b.service_id).find_map(|tasks| {
-        let is_up = |id: &NodeId| world.nodes.iter().any(|it| it.id == *id && !it.is_down());
+        let is_up = |id: &NodeId| world.nodes.iter().any(|node| node.id == *id && !node.is_down());
         let service_id = tasks[0].service_id;
         let levelling = Levelling {
             request: &request(world, &tasks[0]),
@@ -229,7 +235,8 @@ fn next_move(world: &World) -> Option<(usize, NodeId, Gain)> {
             for_rules_only: false,
         };
         let relief = best_move(&cluster, levelling, NOW, |_| true)?;
-        let is_moved = |it: &Task| it.service_id == service_id && it.node_id == Some(relief.from);
+        let is_moved =
+            |task: &Task| task.service_id == service_id && task.node_id == Some(relief.from);
         Some((world.tasks.iter().position(is_moved)?, relief.to, relief.gain))
     })
 }

@@ -83,7 +83,7 @@ fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
 
         test.cluster_mut().host_mut("manager1").unwrap().stop_daemon().await.unwrap();
         let found = doctor(test, "manager1", &[]).await;
-        let status = |check| &*found.iter().find(|it| it.check == check).unwrap().status;
+        let status = |check| &*found.iter().find(|finding| finding.check == check).unwrap().status;
         assert_eq!(status("kernel"), "ok");
         assert_ne!(status("daemon"), "ok");
     });

@@ -225,8 +225,10 @@ async fn flood(from: &Endpoint, to: SocketAddr, method: Method) {
 
 /// Attacks both ports of `targets` from `host`, and floods the first. Only methods within `rights` may answer, and no silent call may last.
 fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, targets: &[&str]) {
-    let ports: Vec<_> =
-        targets.iter().flat_map(|it| [2377, 2378].map(|port| address(test, it, port))).collect();
+    let ports: Vec<_> = targets
+        .iter()
+        .flat_map(|target| [2377, 2378].map(|port| address(test, target, port)))
+        .collect();
     let own = own.clone();
     let victim = stored(test, "worker1").node_id();
     inside_async(test, host, async move || {

@@ -222,7 +222,7 @@ fn root_a_watch_resumes_on_another_manager_and_changes_name_their_author() {
             let (_, text) =
                 request_at(socket, &format!("GET /shoal/v1/watch?kinds=service{query}"), "");
             let mut lines: Vec<WatchLine> =
-                text.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+                text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
             let Some(WatchLine::Synced { position }) = lines.pop() else { panic!("{text}") };
             let words = lines.into_iter().map(|line| match line {
                 WatchLine::Reset => "reset".to_owned(),

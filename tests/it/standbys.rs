@@ -67,9 +67,10 @@ async fn play_and_switch_off(test: &mut TestCluster, parts: &str) {
     let own = test.dir().file_name().unwrap().to_string_lossy().into_owned();
     within(Duration::from_secs(60), "a power cut leaves no loop device", async || {
         let devices = std::fs::read_dir("/sys/block").unwrap().flatten();
-        let mut files = devices
-            .filter_map(|it| std::fs::read_to_string(it.path().join("loop/backing_file")).ok());
-        files.find(|it| it.contains(&own)).map_or(Ok(()), Err)
+        let mut files = devices.filter_map(|device| {
+            std::fs::read_to_string(device.path().join("loop/backing_file")).ok()
+        });
+        files.find(|file| file.contains(&own)).map_or(Ok(()), Err)
     })
     .await;
 }

@@ -90,7 +90,10 @@ fn links(page: &Path) -> Vec<String> {
 fn anchors(page: &Path) -> Vec<String> {
     let id = |heading: &str| {
         let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        words.chars().filter(|it| it.is_alphanumeric() || "-_".contains(*it)).collect()
+        words
+            .chars()
+            .filter(|character| character.is_alphanumeric() || "-_".contains(*character))
+            .collect()
     };
     prose(page).lines().filter(|line| line.starts_with('#')).map(id).collect()
 }

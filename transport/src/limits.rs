@@ -158,7 +158,8 @@ impl CallLimits {
     }
 
     fn hold(&mut self, budget: Option<Budget>, bytes: usize) -> Result<(), LimitError> {
-        self.held = budget.map(|it| it.take(bytes).ok_or(LimitError::Budget)).transpose()?;
+        self.held =
+            budget.map(|budget| budget.take(bytes).ok_or(LimitError::Budget)).transpose()?;
         Ok(())
     }
 }

@@ -413,7 +413,8 @@ async fn loses_its_root(
         let is_retired = |root: &[u8]| now.roots().all(|kept| kept != root);
         if before.as_ref().is_some_and(|before| before.roots().any(is_retired)) {
             let chain = connection.peer_identity();
-            let chain = chain.and_then(|it| it.downcast::<Vec<CertificateDer<'static>>>().ok());
+            let chain =
+                chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
             if chain
                 .is_none_or(|chain| crate::tls::check_chain(&now, &chain, UnixTime::now()).is_err())
             {

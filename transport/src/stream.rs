@@ -347,7 +347,7 @@ impl RpcReceiver {
             // The buffer grows with the data received, never with a length field's claim.
             let arrived = self.buffer.len();
             self.buffer.reserve(arrived.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
-            let deadline = self.limits.as_mut().and_then(|it| it.deadline(arrived > 0));
+            let deadline = self.limits.as_mut().and_then(|limits| limits.deadline(arrived > 0));
             let read = self.read.read_buf(&mut self.buffer);
             let read = match deadline {
                 Some(at) => timeout_at(at, read).await.map_err(|_| LimitError::Deadline)?,

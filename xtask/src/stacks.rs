@@ -47,10 +47,12 @@ pub(crate) fn measure(shoal: &str, dir: &str) -> Result<()> {
 fn files(dir: &Path) -> Result<Vec<(PathBuf, String)>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
-        let (kind, path) = entry.and_then(|it| Ok((it.file_type()?, it.path())))?;
+        let (kind, path) = entry.and_then(|entry| Ok((entry.file_type()?, entry.path())))?;
         if kind.is_dir() {
             found.extend(files(&path)?);
-        } else if kind.is_file() && path.extension().is_some_and(|it| it == "yml" || it == "yaml") {
+        } else if kind.is_file()
+            && path.extension().is_some_and(|extension| extension == "yml" || extension == "yaml")
+        {
             let text = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
             let has_services = text.lines().any(|line| line.starts_with("services:"));
             found.extend(has_services.then_some((path, text)));

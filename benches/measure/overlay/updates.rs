@@ -33,7 +33,8 @@ const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is installed.
 pub(crate) async fn measure(part: Option<&str>, replicas: Option<usize>) -> Result<()> {
-    for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|it| it == *name)) {
+    for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
+    {
         if name == "shoal" || Path::new("/usr/sbin/dockerd").exists() {
             let mut hosts = Hosts::start(1, HOSTS - 1).await?;
             let outcome = in_cluster(&mut hosts, name, replicas.unwrap_or(10)).await;

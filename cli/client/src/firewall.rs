@@ -202,7 +202,7 @@ fn output(words: &[impl AsRef<str>]) -> Result<String> {
 fn write(path: &Path, text: &str) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let mode = path.metadata().map_or(0o644, |it| it.permissions().mode() & 0o777);
+    let mode = path.metadata().map_or(0o644, |metadata| metadata.permissions().mode() & 0o777);
     shoal_atomic_file::replace(&path, text.as_bytes(), mode, Durability::Synced)
         .map_err(CliError::file("write", &path))
 }

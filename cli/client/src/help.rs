@@ -25,7 +25,8 @@ const OTHERS: &str = "Other commands";
 
 /// Makes the help of `root` list its commands by [`GROUPS`].
 pub(crate) fn grouped(root: Command) -> Command {
-    let mut rest: Vec<_> = root.get_subcommands().filter(|it| !it.is_hide_set()).collect();
+    let mut rest: Vec<_> =
+        root.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).collect();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     let mut list = |heading: &str, commands: Vec<&Command>| {
         template += &format!("\n{heading}:\n");
@@ -37,7 +38,9 @@ pub(crate) fn grouped(root: Command) -> Command {
         }
     };
     for (heading, names) in GROUPS {
-        let take = |name| Some(rest.remove(rest.iter().position(|it| it.get_name() == name)?));
+        let take = |name| {
+            Some(rest.remove(rest.iter().position(|subcommand| subcommand.get_name() == name)?))
+        };
         list(heading, names.split(' ').filter_map(take).collect());
     }
     list(OTHERS, rest);

@@ -85,7 +85,7 @@ fn contexts(node: &Node) -> Result<Labels> {
     match node
         .children()
         .into_iter()
-        .find(|it| it.as_text().is_some_and(|it| it.starts_with("service:")))
+        .find(|child| child.as_text().is_some_and(|text| text.starts_with("service:")))
     {
         Some(other) => {
             Err(other

@@ -155,8 +155,8 @@ fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result
     let option = match text.split_once(['=', ':']).unwrap_or((text, "")) {
         ("seccomp", file) if file.starts_with('/') => {
             let profile = files.bytes(file.as_ref());
-            let profile =
-                profile.and_then(|it| Ok(serde_json::from_slice::<serde_json::Value>(&it)?));
+            let profile = profile
+                .and_then(|profile| Ok(serde_json::from_slice::<serde_json::Value>(&profile)?));
             format!(
                 "seccomp={}",
                 profile.map_err(|err| unreadable(Some(node), file.as_ref(), err))?

@@ -102,7 +102,7 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
     }
     let services = in_order(services.into_values().collect());
     context.warn_of_unused_policies(&services);
-    let attached = services.iter().flat_map(|it| &it.spec.task_template.networks);
+    let attached = services.iter().flat_map(|service| &service.spec.task_template.networks);
     let mut targets: BTreeSet<_> = attached.map(|network| network.target.as_str()).collect();
     let all = context.networks.iter().map(|(_, network)| network).chain(&private);
     let networks = all.filter(|network| targets.remove(network.name.as_str())).cloned().collect();
@@ -175,8 +175,8 @@ impl Context<'_> {
             build.disregard("nothing is built here");
         }
         let build = build.filter(|it| !it.is_standalone());
-        let build =
-            build.and_then(|it| it.reported(build::build(it, &image, &self.secrets, files)));
+        let build = build
+            .and_then(|fields| fields.reported(build::build(fields, &image, &self.secrets, files)));
         let dependencies = fields.entries("depends_on").into_iter();
         let dependencies =
             dependencies.filter_map(|(key, it)| it.reported(self.dependency(key, it))?).collect();
@@ -197,13 +197,13 @@ impl Context<'_> {
     /// Adds the settings of the volumes that a service mounts. A secret of the stack is named by its key.
     fn add_volume_policies(&self, spec: &mut ServiceSpec) {
         let mounts = &spec.task_template.container_spec.mounts;
-        let mounted: BTreeSet<_> = mounts.iter().map(|it| it.source.as_str()).collect();
+        let mounted: BTreeSet<_> = mounts.iter().map(|mount| mount.source.as_str()).collect();
         for (_, volume) in self.volumes.iter() {
             if mounted.contains(volume.name.as_str()) && !is_default(&volume.policy) {
                 spec.shoal.volumes.insert(volume.name.clone(), volume.policy.clone());
             }
         }
-        for backup in spec.shoal.volumes.values_mut().filter_map(|it| it.backup.as_mut()) {
+        for backup in spec.shoal.volumes.values_mut().filter_map(|volume| volume.backup.as_mut()) {
             let scoped = self.secret_name(backup.secret.as_deref().unwrap_or(SECRET_DEFAULT));
             backup.secret = scoped.or(backup.secret.take());
         }
@@ -212,7 +212,7 @@ impl Context<'_> {
     /// Settings reach the cluster only with a service that mounts their volume.
     fn warn_of_unused_policies(&self, services: &[Service]) {
         let used: BTreeSet<_> =
-            services.iter().flat_map(|it| it.spec.shoal.volumes.keys()).collect();
+            services.iter().flat_map(|service| service.spec.shoal.volumes.keys()).collect();
         for (key, volume) in self.volumes.iter().filter(|(_, it)| !is_default(&it.policy)) {
             let node = self.project.root.get("volumes").and_then(|all| all.get(key));
             if let Some(node) = node.filter(|_| !used.contains(&volume.name)) {
@@ -280,7 +280,7 @@ impl Context<'_> {
         let mut used = sources(kind, enabled);
         if kind == SecretKind::Secret {
             let backups = self.volumes.iter().filter_map(|(_, it)| it.policy.backup.as_ref());
-            used.extend(backups.map(|it| it.secret.as_deref().unwrap_or(SECRET_DEFAULT)));
+            used.extend(backups.map(|backup| backup.secret.as_deref().unwrap_or(SECRET_DEFAULT)));
         }
         let section = if kind == SecretKind::Secret { &self.secrets } else { &self.configs };
         let mut all = Vec::<Secret>::new();

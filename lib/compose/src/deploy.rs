@@ -331,7 +331,9 @@ impl Hardware {
         let count = fields.take("count");
         fields.disregard("options", "devices have no options");
         fields.done();
-        let is_gpu = is_gpu || driver == "nvidia" || capabilities.iter().any(|it| it == "gpu");
+        let is_gpu = is_gpu
+            || driver == "nvidia"
+            || capabilities.iter().any(|capability| capability == "gpu");
         match (count, ids) {
             (Some(count), Some(_)) => {
                 return Err(count.error("it can't be combined with `device_ids`"));

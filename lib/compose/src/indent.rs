@@ -17,7 +17,9 @@ pub(crate) fn indented(text: &str) -> String {
         if flow.is_open() && !is_blank {
             flow.scan(content);
             out.extend([&" ".repeat(margin), content]);
-        } else if is_blank || scalar_column.is_some_and(|it| line.len() - content.len() > it) {
+        } else if is_blank
+            || scalar_column.is_some_and(|column| line.len() - content.len() > column)
+        {
             out.push_str(line);
         } else {
             let (column, value) = value_of(line);
@@ -39,7 +41,9 @@ fn value_of(line: &str) -> (usize, &str) {
     let column_of = |rest: &str| line.len() - rest.len();
     let mut rest = line.trim_start();
     let mut column = column_of(rest);
-    while let Some(item) = rest.strip_prefix('-').filter(|it| it.starts_with(char::is_whitespace)) {
+    while let Some(item) =
+        rest.strip_prefix('-').filter(|rest| rest.starts_with(char::is_whitespace))
+    {
         (column, rest) = (column_of(rest), item.trim_start());
     }
     if let Some(value) = after_key(without_properties(rest)) {

@@ -425,7 +425,7 @@ fn take_disabled(services: &mut Entries, chosen: &[&str]) -> Entries {
     let mut disabled = Entries::new();
     for (name, mut service) in std::mem::take(services) {
         let profiles = service.remove("profiles");
-        let profiles = profiles.as_ref().and_then(|it| it.reported(it.items()));
+        let profiles = profiles.as_ref().and_then(|profiles| profiles.reported(profiles.items()));
         let profiles = each(profiles.unwrap_or_default(), Node::text);
         let is_enabled = profiles.is_empty()
             || chosen.contains(&"*")

@@ -48,8 +48,8 @@ fn identity(key: &str, item: &Node) -> String {
         "volumes" | "secrets" | "configs" | "devices" if text.is_none() => {
             item.text_at("target").or_else(|| item.text_at("source"))
         }
-        "devices" => text.and_then(|it| it.split(':').take(2).last()),
-        "tmpfs" => text.and_then(|it| it.split([':', '=']).next()),
+        "devices" => text.and_then(|text| text.split(':').take(2).last()),
+        "tmpfs" => text.and_then(|text| text.split([':', '=']).next()),
         _ => text,
     };
     match (key, part) {

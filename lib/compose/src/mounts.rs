@@ -272,7 +272,7 @@ pub(crate) fn references(
         let mut fields = Fields::of(node)?;
         let key = fields.required("source", node)?.text()?;
         let usual =
-            FileTarget::named(fields.text("target").filter(|it| !it.is_empty()).unwrap_or(key));
+            FileTarget::named(fields.text("target").filter(|text| !text.is_empty()).unwrap_or(key));
         let file = FileTarget {
             uid: fields.read("uid", owner).to_string(),
             gid: fields.read("gid", owner).to_string(),

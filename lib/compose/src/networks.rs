@@ -78,7 +78,7 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
     if driver == "overlay" {
         for (key, open) in BRIDGE_PROTECTIONS {
             let option = node.get("driver_opts").and_then(|options| options.get(key));
-            if let Some(option) = option.filter(|it| it.as_text() != Some(open)) {
+            if let Some(option) = option.filter(|option| option.as_text() != Some(open)) {
                 option.refuse("an overlay lacks this protection: use `internal`, or give each port an address");
             }
         }
@@ -354,7 +354,7 @@ fn written(node: &Node) -> Result<Written> {
                 fields.text("host_ip"),
                 fields.text("published"),
                 fields.required("target", node)?.text()?,
-                fields.text("protocol").filter(|it| !it.is_empty()).unwrap_or("tcp"),
+                fields.text("protocol").filter(|text| !text.is_empty()).unwrap_or("tcp"),
             );
             // This key only informs whoever reads the file, so it is accepted and has no effect.
             fields.text("app_protocol");

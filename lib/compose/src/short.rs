@@ -155,7 +155,8 @@ fn volume(node: &mut Node) -> Result<()> {
         let is_path = source.is_some_and(|source| source.starts_with(['.', '/', '~']));
         let kind = if is_path { "bind" } else { "volume" };
         let mut long = node.with_texts(&[("type", kind), ("target", target)]);
-        long.entries_mut()?.extend(source.map(|it| ("source".to_owned(), node.with_text(it))));
+        long.entries_mut()?
+            .extend(source.map(|source| ("source".to_owned(), node.with_text(source))));
         let yes = || node.with(Body::Plain("true".to_owned()));
         for option in options.split_terminator(',') {
             let (entries, key, value) = match option {

@@ -65,7 +65,7 @@ mod tests {
                     secrets: {f: {file: /etc/passwd}, e: {environment: PATH}, c: {content: hush}}\n\
                     configs: {c: {content: a$$b}}";
         let data = |stack: Stack| -> Vec<_> {
-            let specs = stack.secrets.into_iter().map(|it| it.spec.unwrap());
+            let specs = stack.secrets.into_iter().map(|secret| secret.spec.unwrap());
             specs.map(|it| it.data.map(|data| String::from_utf8(data.0).unwrap())).collect()
         };
         let (stack, file) = standalone(text, "s").unwrap();

@@ -151,16 +151,24 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
             "deploy" => shown(&convert(&project, "s", true)?),
             _ => project.to_yaml()?,
         };
-        Ok(project.warnings().iter().map(|it| format!("warning: {it}\n")).collect::<String>()
+        Ok(project
+            .warnings()
+            .iter()
+            .map(|warning| format!("warning: {warning}\n"))
+            .collect::<String>()
             + &result)
     })
 }
 
 fn shown(stack: &Stack) -> String {
-    let networks =
-        stack.networks.iter().map(|it| format!("network {} {}", it.name, compact(&it.spec)));
-    let secrets =
-        stack.secrets.iter().map(|it| format!("{} {} {}", it.kind, it.name, compact(&it.spec)));
+    let networks = stack
+        .networks
+        .iter()
+        .map(|network| format!("network {} {}", network.name, compact(&network.spec)));
+    let secrets = stack
+        .secrets
+        .iter()
+        .map(|secret| format!("{} {} {}", secret.kind, secret.name, compact(&secret.spec)));
     let mut lines: Vec<_> = networks.chain(secrets).collect();
     for service in &stack.services {
         lines.push(format!("service {}", service.name));
@@ -173,7 +181,7 @@ fn shown(stack: &Stack) -> String {
                 part.as_object().unwrap().iter().map(|(key, value)| format!("  {key}: {value}")),
             );
         }
-        lines.extend(service.dependencies.iter().map(|it| format!("  {it:?}")));
+        lines.extend(service.dependencies.iter().map(|dependency| format!("  {dependency:?}")));
         lines.extend(service.build.iter().map(|it| format!("  {it:?}")));
         lines.extend(service.pull.iter().map(|it| format!("  pull: {it:?}")));
     }

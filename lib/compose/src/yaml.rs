@@ -57,7 +57,7 @@ pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
             Event::Scalar(text, style, anchor, tag) => {
                 node.tag = node.reported(tag_of(&node, tag.as_deref())).flatten();
                 let is_text =
-                    style != ScalarStyle::Plain || tag.is_some_and(|it| it.suffix == "str");
+                    style != ScalarStyle::Plain || tag.is_some_and(|tag| tag.suffix == "str");
                 node.body = match &*text {
                     _ if is_text => Body::Text(text.into_owned()),
                     "" | "~" | "null" | "Null" | "NULL" => Body::Null,
@@ -188,7 +188,9 @@ fn quoted(text: &str, was_plain: bool) -> String {
     const WORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
     let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
         && !WORDS.contains(&text.to_ascii_lowercase().as_str());
-    let is_simple = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it))
+    let is_simple = text
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || "/._-".contains(character))
         && text.contains(|it: char| it.is_ascii_alphanumeric());
     if is_simple && (is_word || was_plain) {
         text.to_owned()

@@ -193,7 +193,12 @@ impl Stage {
 
 impl<'a> Linter<'a> {
     fn report(&mut self, at: &Instruction, rule: &'static str, detail: String) {
-        if self.around.budget.spend(at.comments.iter().map(|it| 1 + it.len()).sum()).is_err() {
+        if self
+            .around
+            .budget
+            .spend(at.comments.iter().map(|comment| 1 + comment.len()).sum())
+            .is_err()
+        {
             return;
         }
         let own = at.comments.iter().filter_map(|comment| comment.strip_prefix("check="));

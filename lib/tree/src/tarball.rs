@@ -351,7 +351,7 @@ impl<R: BufRead> TarReader<R> {
         let number = |field: Range<usize>| {
             let value = signed_number(&block[field]).and_then(|it| u32::try_from(it).ok());
             value
-                .filter(|it| has_fields && *it <= DEVICE_NUMBER_MAX)
+                .filter(|value| has_fields && *value <= DEVICE_NUMBER_MAX)
                 .ok_or_else(|| self.malformed("device number"))
         };
         Ok((number(DEVICE_MAJOR)?, number(DEVICE_MINOR)?))

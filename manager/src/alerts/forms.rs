@@ -67,14 +67,18 @@ const fn ended_at(alert: &Alert) -> Option<Timestamp> {
 
 /// The severity of the gravest condition that lasts.
 fn gravest(alerts: &[Alert]) -> Option<Severity> {
-    alerts.iter().filter(|it| ended_at(it).is_none()).map(|it| it.condition.severity).max()
+    alerts
+        .iter()
+        .filter(|alert| ended_at(alert).is_none())
+        .map(|alert| alert.condition.severity)
+        .max()
 }
 
 /// One line of our own words, which is what a phone shows: `[shop] critical: node down; resolved: crash loop`.
 fn title(cluster: &str, alerts: &[Alert]) -> String {
     let half = |word: &str, is_end: bool| {
         let mut kinds = Vec::new();
-        for alert in alerts.iter().filter(|it| ended_at(it).is_some() == is_end) {
+        for alert in alerts.iter().filter(|alert| ended_at(alert).is_some() == is_end) {
             let kind = alert.condition.kind.as_str().replace('_', " ");
             if !kinds.contains(&kind) {
                 kinds.push(kind);

@@ -43,7 +43,7 @@ pub(super) fn compose(
         return None;
     }
     let mut changes = changes(outbox, spec, inputs);
-    let first = changes.iter().map(|it| it.due_in).min()?;
+    let first = changes.iter().map(|change| change.due_in).min()?;
     // A time in the future comes from another clock, and must not hold messages back.
     let last_at = outbox.queue.last().map(|it| it.at).or(outbox.delivered_at);
     let last_at = last_at.filter(|at| *at <= inputs.now);
@@ -52,13 +52,13 @@ pub(super) fn compose(
         return Some(first.max(pause));
     }
     // Effects follow their cause by a few seconds, and belong in its message.
-    changes.retain(|it| it.due_in <= spec.period / 2 && !it.is_silenced);
-    changes.sort_by_key(|it| {
-        let is_end = matches!(it.transition, Transition::Ended { .. });
-        (is_end, Reverse(it.condition.severity), it.condition.kind, &it.condition.name)
+    changes.retain(|change| change.due_in <= spec.period / 2 && !change.is_silenced);
+    changes.sort_by_key(|change| {
+        let is_end = matches!(change.transition, Transition::Ended { .. });
+        (is_end, Reverse(change.condition.severity), change.condition.kind, &change.condition.name)
     });
     let mut alerts: Vec<_> = (changes.iter().take(QUEUED_ALERTS_MAX - queued))
-        .map(|it| Alert { condition: it.condition.clone(), transition: it.transition })
+        .map(|change| Alert { condition: change.condition.clone(), transition: change.transition })
         .collect();
     // Whoever reads a chat has no right in the cluster. Without its quote, a condition holds no password.
     for alert in alerts.iter_mut().filter(|_| !spec.gets_quotes) {
@@ -88,19 +88,19 @@ pub(super) fn settle(
         outbox.trouble = None;
         return;
     };
-    let is_old = first.is_some_and(|it| now.since(it.at) >= REJECTED_AGE_MAX);
+    let is_old = first.is_some_and(|first| now.since(first.at) >= REJECTED_AGE_MAX);
     if err.is_about_content() && is_old && outbox.queue.len() > 1 {
         give_up_first(outbox);
     }
-    let since = outbox.trouble.as_ref().map_or(now, |it| it.since);
+    let since = outbox.trouble.as_ref().map_or(now, |trouble| trouble.since);
     outbox.trouble = Some(Trouble { since, message: err.to_string() });
 }
 
 /// Drops the first message. The conditions that only this message announced are sent again if they last.
 fn give_up_first(outbox: &mut Outbox) {
     let mut alerts = outbox.queue.remove(0).alerts;
-    alerts.retain(|it| !matches!(it.transition, Transition::Ended { .. }));
-    let mut unsent: BTreeSet<Key> = alerts.iter().map(|it| key(&it.condition)).collect();
+    alerts.retain(|alert| !matches!(alert.transition, Transition::Ended { .. }));
+    let mut unsent: BTreeSet<Key> = alerts.iter().map(|alert| key(&alert.condition)).collect();
     for later in outbox.queue.iter().flat_map(|it| &it.alerts) {
         unsent.remove(&key(&later.condition));
     }
@@ -128,8 +128,9 @@ fn changes<'a>(outbox: &'a Outbox, spec: &ReceiverSpec, inputs: &Inputs<'a>) -> 
             _ => continue,
         };
         let Some(lasted) = inputs.sightings.lasted(key, severity) else { continue };
-        let covering = inputs.silences.iter().filter(|it| it.spec.covers(condition));
-        let silent_for = covering.map(|it| it.until.since(inputs.now)).max().unwrap_or_default();
+        let covering = inputs.silences.iter().filter(|silence| silence.spec.covers(condition));
+        let silent_for =
+            covering.map(|silence| silence.until.since(inputs.now)).max().unwrap_or_default();
         let due_in = spec.period.saturating_sub(lasted).max(silent_for);
         changes.push(Change { condition, transition, due_in, is_silenced: !silent_for.is_zero() });
     }
@@ -153,7 +154,7 @@ fn has_room(announced: &[Condition], condition: &Condition) -> bool {
 /// Records an alert in `announced`. Returns false if there is no room for it.
 fn announce(announced: &mut Vec<Condition>, alert: &mut Alert) -> bool {
     let condition = &mut alert.condition;
-    if let Some(place) = announced.iter().position(|it| key(it) == key(condition)) {
+    if let Some(place) = announced.iter().position(|other| key(other) == key(condition)) {
         // Receivers match the alerts of one condition by these fields, so they must not change.
         let Condition { name, stack, since, .. } = announced.remove(place);
         (condition.name, condition.stack, condition.since) = (name, stack, since);

@@ -60,7 +60,7 @@ pub(crate) fn send(
     now: Timestamp,
 ) -> BoxFuture<'static, Result<(), SendError>> {
     let cluster = spec.cluster.clone().unwrap_or_else(|| {
-        let id = state.cluster().map(|it| it.id.to_string()).unwrap_or_default();
+        let id = state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
         id.chars().take(CLUSTER_ID_CHARS).collect()
     });
     // A leader of 0.1.0 may have queued the message with its quotes.
@@ -108,7 +108,8 @@ async fn request(url: &str, method: Method, content: Content) -> Result<(), Send
     if response.status().is_success() {
         return Ok(());
     }
-    let seconds = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+    let seconds =
+        response.headers().get(RETRY_AFTER).and_then(|header| header.to_str().ok()?.parse().ok());
     Err(SendError::Status {
         status: response.status(),
         retry_after: seconds.map(Duration::from_secs),

@@ -72,8 +72,9 @@ impl Sightings {
     /// How long a condition has been gone, and how long it must be until a receiver with this `wait` is told.
     pub(super) fn absence(&self, key: Key, wait: Duration) -> (Duration, Duration) {
         let sighting = self.all.get(&key);
-        let gone_at = sighting.and_then(|it| it.gone_at).or(self.first_at).unwrap_or(self.now);
-        let flaps = sighting.is_some_and(|it| it.returns >= FLAPPING_RETURNS_MIN);
+        let gone_at =
+            sighting.and_then(|sighting| sighting.gone_at).or(self.first_at).unwrap_or(self.now);
+        let flaps = sighting.is_some_and(|sighting| sighting.returns >= FLAPPING_RETURNS_MIN);
         let factor = if flaps { FLAPPING_FACTOR } else { 1 };
         (self.now.since(gone_at), wait.saturating_mul(factor).min(MEMORY))
     }

@@ -191,7 +191,7 @@ fn hostile_text_stays_in_one_block_of_bounded_size_and_mentions_nobody() {
 fn alertmanager_is_told_to_end_the_alert_with_the_former_severity() {
     let transition = Transition::Worsened { from: Severity::Warning };
     let sent = body(Form::Alertmanager, &[Alert { condition: condition("A", 1), transition }]);
-    let brief = |it: &Value| format!("{} {}", it["labels"]["severity"], it["endsAt"]);
+    let brief = |value: &Value| format!("{} {}", value["labels"]["severity"], value["endsAt"]);
     assert_eq!(brief(&sent[0]), r#""warning" "1970-01-01T00:00:00.000000000Z""#);
     assert_eq!(brief(&sent[1]), r#""critical" "1970-01-01T01:00:00.000000000Z""#);
 }
@@ -265,7 +265,7 @@ impl Run {
     }
 
     fn pass(&mut self, conditions: &[Condition], now: Timestamp) -> Option<Duration> {
-        let conditions = conditions.iter().map(|it| (key(it), it)).collect();
+        let conditions = conditions.iter().map(|condition| (key(condition), condition)).collect();
         self.sightings.observe(&conditions, now);
         let silences = self.silences.iter().collect();
         let inputs = Inputs { conditions, silences, sightings: &self.sightings, now };
@@ -279,11 +279,11 @@ fn brief(message: &Message) -> String {
         Transition::Worsened { .. } => "^",
         Transition::Ended { .. } => "-",
     };
-    let letter = |it: &Condition| match it.severity {
-        Severity::Critical => it.name.to_uppercase(),
-        Severity::Notice | Severity::Warning => it.name.to_lowercase(),
+    let letter = |condition: &Condition| match condition.severity {
+        Severity::Critical => condition.name.to_uppercase(),
+        Severity::Notice | Severity::Warning => condition.name.to_lowercase(),
     };
-    message.alerts.iter().map(|it| sign(it).to_owned() + &letter(&it.condition)).collect()
+    message.alerts.iter().map(|alert| sign(alert).to_owned() + &letter(&alert.condition)).collect()
 }
 
 fn condition(name: &str, id: u128) -> Condition {

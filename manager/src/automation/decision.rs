@@ -102,7 +102,8 @@ impl Scaler {
 /// The demand for each resource that has a target. There is none without measurements.
 fn demands(settings: &Autoscale, round: &Round<'_>) -> impl Iterator<Item = Demand> {
     let ResourceRequirements { limits, reservations, .. } = round.resources;
-    let first = |amounts: [i64; 2]| amounts.into_iter().find(|it| *it > 0).map(i64::unsigned_abs);
+    let first =
+        |amounts: [i64; 2]| amounts.into_iter().find(|amount| *amount > 0).map(i64::unsigned_abs);
     let nano_cpus = first([limits.nano_cpus, reservations.nano_cpus]).unwrap_or(1_000_000_000);
     let bytes = first([limits.memory_bytes, reservations.memory_bytes]);
     let cpu = settings.cpu_target().and_then(|target| {
@@ -126,7 +127,7 @@ fn demand(
     let mut peaks: Vec<_> = round
         .reports
         .iter()
-        .filter_map(|it| Some((it.loads.iter().map(read).max()?, it.is_manager)))
+        .filter_map(|report| Some((report.loads.iter().map(read).max()?, report.is_manager)))
         .collect();
     peaks.sort_unstable_by(|a, b| b.cmp(a));
     // Only the busiest node can be above the second, so one bound serves for all.
@@ -136,7 +137,7 @@ fn demand(
         [(_, false)] => 0,
     };
     let most = confirmed.max(target.saturating_mul(UNCONFIRMED_FACTOR_MAX));
-    let uses = || round.reports.iter().flat_map(|it| &it.loads).map(read);
+    let uses = || round.reports.iter().flat_map(|report| &report.loads).map(read);
     let measured = uses().count() as u128;
     let reported = uses().map(u128::from).sum::<u128>();
     let total: u128 = uses().map(|used| u128::from(used.min(most))).sum();

@@ -83,12 +83,12 @@ pub(super) async fn run(
 /// The service, unless an update or a deployment is under way, or the user holds one. An update that has failed is no
 /// obstacle, because the next image may be the correction.
 fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
-    let service = state.service(id).filter(|it| !it.pending_delete)?;
-    let is_busy = service.update_status.as_ref().is_some_and(|it| {
-        it.state.is_moving()
-            || it.held
-            || it.awaits_start
-            || it.state == UpdateState::RollbackPaused
+    let service = state.service(id).filter(|service| !service.pending_delete)?;
+    let is_busy = service.update_status.as_ref().is_some_and(|status| {
+        status.state.is_moving()
+            || status.held
+            || status.awaits_start
+            || status.state == UpdateState::RollbackPaused
     });
     let stack = service.spec.labels.get(STACK_LABEL).and_then(|name| state.stack_by_name(name));
     let is_deployed = stack.is_some_and(|stack| stack.current.state.is_running());
@@ -150,14 +150,16 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, F
 /// Those of the service's platforms that the image has. None is added, because the user may have chosen them.
 fn narrowed(own: &[Platform], mut offered: Vec<Platform>) -> Option<Vec<Platform>> {
     // An index lists its attestations under this platform.
-    offered.retain(|it| it.os != "unknown");
+    offered.retain(|platform| platform.os != "unknown");
     if own.is_empty() || offered.is_empty() {
         return Some(if own.is_empty() { offered } else { own.to_vec() });
     }
     let fits =
         |own: &str, other: &str| own.is_empty() || oci_architecture(own) == oci_architecture(other);
     let is_offered = |own: &&Platform| {
-        offered.iter().any(|it| fits(&own.os, &it.os) && fits(&own.architecture, &it.architecture))
+        offered.iter().any(|platform| {
+            fits(&own.os, &platform.os) && fits(&own.architecture, &platform.architecture)
+        })
     };
     let kept: Vec<_> = own.iter().filter(is_offered).cloned().collect();
     (!kept.is_empty()).then_some(kept)

@@ -48,7 +48,8 @@ pub(super) async fn run(
         let Some(replicas) = service.spec.autoscaled_replicas() else { continue };
         let status = service.update_status.as_ref();
         // New tasks would get the version that has failed, or that the user has stopped. Beside a canary they don't.
-        let is_paused = status.is_some_and(|it| it.state.is_paused() && it.canary.is_none());
+        let is_paused =
+            status.is_some_and(|status| status.state.is_paused() && status.canary.is_none());
         let mut tasks = measurable(&state, service, settings.warm_up(), context.clock.now());
         tasks.retain(|_, _| !is_paused);
         let reports = ask(&sources.nodes, &state, tasks).await;
@@ -57,7 +58,8 @@ pub(super) async fn run(
             replicas,
             resources: &service.spec.task.resources,
             reports: &reports,
-            is_updating: status.is_some_and(|it| it.state.is_moving() || it.state.is_paused()),
+            is_updating: status
+                .is_some_and(|status| status.state.is_moving() || status.state.is_paused()),
         };
         let is_measured = reports.iter().any(|report| !report.loads.is_empty());
         if is_measured {
@@ -101,7 +103,9 @@ fn has_image_volume(state: &State, service: &Service) -> bool {
     let mut wanted =
         state.tasks_by_service(service.id).filter(|task| task.desired <= TaskState::Running);
     !mounts.iter().any(|mount| matches!(mount.kind, MountKind::Volume { .. }))
-        && wanted.any(|task| task.status.container.as_ref().is_some_and(|it| it.has_volumes))
+        && wanted.any(|task| {
+            task.status.container.as_ref().is_some_and(|container| container.has_volumes)
+        })
 }
 
 /// The tasks whose use counts, by node.
@@ -140,8 +144,9 @@ async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, Vec<TaskId>>)
 /// This is no update: it makes no version, resumes nothing, and leaves the spec of a rollback in place.
 async fn write(context: &Context, measured: &Service, scale: &Scale) -> Result<(), Failure> {
     let decide = |state: &State| {
-        let same =
-            state.service(measured.id).filter(|it| it.spec == measured.spec && !it.pending_delete);
+        let same = state
+            .service(measured.id)
+            .filter(|service| service.spec == measured.spec && !service.pending_delete);
         let action = same.map(|stored| written(scaled(stored, scale, context.clock.now())));
         Ok((Vec::from_iter(action), ()))
     };
@@ -152,7 +157,9 @@ fn scaled(stored: &Service, scale: &Scale, now: Timestamp) -> Service {
     let mut service = stored.clone();
     service.spec.mode = ServiceMode::Replicated { replicas: scale.replicas };
     // The load does not go away with a rollback. Only a spec with local data returns to its own count.
-    if let Some(previous) = service.previous_spec.as_mut().filter(|it| it.local_data().is_none()) {
+    if let Some(previous) =
+        service.previous_spec.as_mut().filter(|spec| spec.local_data().is_none())
+    {
         previous.mode = service.spec.mode.clone();
     }
     service.automation.scaling = Some(Note::new(now, &scale.reason, false));

@@ -75,7 +75,8 @@ impl Edit<'_> {
         let done = async {
             match provider {
                 DnsProvider::Hook { url, secret } => {
-                    let secret = secret.as_ref().map(|it| secret_text(state, it)).transpose()?;
+                    let secret =
+                        secret.as_ref().map(|secret| secret_text(state, secret)).transpose()?;
                     self.call(client, url, secret.as_deref()).await
                 }
                 DnsProvider::Update { server, key, algorithm } => {

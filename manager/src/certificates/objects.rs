@@ -30,7 +30,8 @@ pub(super) fn align(
         let own = plan::best_own(own, host, now);
         let source = plan::source_of(host, own, &issuers.settings);
         let stored = state.certificate_by_name(host);
-        let is_due = source == Source::Local && stored.is_none_or(|it| plan::due_at(it) <= now);
+        let is_due = source == Source::Local
+            && stored.is_none_or(|certificate| plan::due_at(certificate) <= now);
         if let Some(stored) = stored
             && (stored.source == source && stored.unused_since.is_none() && !is_due)
             && own.is_none_or(|own| stored.issued.as_ref() == Some(own))
@@ -45,18 +46,23 @@ pub(super) fn align(
                 Certificate { unused_since: None, ..stored.clone() }
             }
             _ => Certificate {
-                id: stored.map_or_else(|| CertificateId::from_bits(ids.bits()), |it| it.id),
-                meta: stored.map_or_else(Meta::default, |it| it.meta),
+                id: stored.map_or_else(
+                    || CertificateId::from_bits(ids.bits()),
+                    |certificate| certificate.id,
+                ),
+                meta: stored.map_or_else(Meta::default, |certificate| certificate.meta),
                 name: host.clone(),
                 source,
-                issued: stored.and_then(|it| it.issued.clone()),
+                issued: stored.and_then(|certificate| certificate.issued.clone()),
                 order: None,
                 orders: 0,
                 ordered_at: Timestamp(0),
                 trouble: None,
                 unused_since: None,
                 exposed: Vec::new(),
-                superseded: stored.map(|it| it.superseded.clone()).unwrap_or_default(),
+                superseded: stored
+                    .map(|certificate| certificate.superseded.clone())
+                    .unwrap_or_default(),
                 has_unrevoked: false,
             },
         };
@@ -86,8 +92,9 @@ pub(super) fn align(
 /// nothing new.
 fn retire(certificate: &Certificate, now: Timestamp, pass: &mut Pass) {
     const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
-    let ordered = certificate.issued.as_ref().filter(|it| matches!(it.source, Source::Acme(_)));
-    let kept_until = ordered.map(|it| it.not_after).unwrap_or_default();
+    let ordered =
+        certificate.issued.as_ref().filter(|issued| matches!(issued.source, Source::Acme(_)));
+    let kept_until = ordered.map(|issued| issued.not_after).unwrap_or_default();
     let kept_until = kept_until.max(certificate.ordered_at.plus(DAY));
     let revoking = certificate.unused_since.filter(|_| !certificate.exposed.is_empty());
     let kept_until = kept_until.max(revoking.map(|since| since.plus(DAY)).unwrap_or_default());

@@ -102,8 +102,8 @@ impl Attempt {
         let now = self.context.clock.now();
         // A renewal that is due already, perhaps because the user asked for it, stays due.
         let is_open = |it: &&mut Issued| it.serial == issued.serial && now < it.renew_at;
-        let adopt = |it: &mut Certificate| {
-            it.issued.iter_mut().filter(is_open).for_each(|it| it.renew_at = moment);
+        let adopt = |certificate: &mut Certificate| {
+            certificate.issued.iter_mut().filter(is_open).for_each(|it| it.renew_at = moment);
         };
         let saved = self.save(adopt).await;
         saved.map_or(STORE_PAUSE, |()| plan::advice_pause(&issued, Some(asked)))
@@ -146,7 +146,7 @@ impl Attempt {
         if self.certificate.meta.version != chosen {
             return Err(Setback::Store);
         }
-        if self.certificate.trouble.as_ref().is_some_and(|it| it.retry_at.is_none())
+        if self.certificate.trouble.as_ref().is_some_and(|trouble| trouble.retry_at.is_none())
             && self.dns().is_none()
         {
             self.check().await?;
@@ -204,7 +204,7 @@ impl Attempt {
         };
         let current = self.certificate.issued.as_ref();
         let replaced =
-            current.filter(|it| it.source == self.certificate.source).and_then(renewal_id);
+            current.filter(|issued| issued.source == self.certificate.source).and_then(renewal_id);
         let placed = match replaced {
             None => account.new_order(&plain()).await,
             // An authority may not support naming the certificate that an order replaces, or may count an order that we
@@ -356,7 +356,7 @@ impl Attempt {
     }
 
     async fn remove_record(&self) {
-        let challenge = self.certificate.order.as_ref().and_then(|it| it.challenge.as_ref());
+        let challenge = self.certificate.order.as_ref().and_then(|order| order.challenge.as_ref());
         if let (Some(Challenge::Dns { value }), Some(dns)) = (challenge, &self.settings.dns)
             && let Err(err) = self.edit_record(dns, value, false).await
         {
@@ -370,13 +370,13 @@ impl Attempt {
         let state = self.context.fresh_view().await.map_err(|_| Setback::Store)?;
         let directory = self.settings.directory().to_owned();
         let email = &self.settings.email;
-        let stored = state.issuers().and_then(|it| it.account.clone());
+        let stored = state.issuers().and_then(|issuers| issuers.account.clone());
         let contact = email.as_ref().map(|email| format!("mailto:{email}"));
         let contact: Vec<_> = contact.as_deref().into_iter().collect();
         let builder = Account::builder_with_http(Box::new(self.web.clone()));
         let failed =
             |err| Setback::Passing(format!("no account at `{directory}`: {}", words(&err)));
-        let (account, key_der) = match stored.filter(|it| it.directory == directory) {
+        let (account, key_der) = match stored.filter(|account| account.directory == directory) {
             Some(stored) => {
                 let key = PrivatePkcs8KeyDer::from(stored.key_der.0.clone());
                 let opening = builder.from_parts(stored.url, key, directory.clone());
@@ -446,8 +446,8 @@ impl Attempt {
         let id = self.certificate.id;
         let source = Source::Acme(self.settings.directory().to_owned());
         let read = |state: &State| {
-            let stored = state.certificate(id).filter(|it| it.source == source);
-            stored.map(|it| Certificate::clone(it))
+            let stored = state.certificate(id).filter(|certificate| certificate.source == source);
+            stored.map(|certificate| Certificate::clone(certificate))
         };
         let decide = |state: &State| {
             let changed = read(state).and_then(|before| {
@@ -475,9 +475,10 @@ async fn why_invalid(order: &mut instant_acme::Order) -> String {
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
         && let Ok(state) = authorization.refresh().await
     {
-        problem = state.challenges.iter().find_map(|it| it.error.clone()).or(problem);
+        problem = state.challenges.iter().find_map(|challenge| challenge.error.clone()).or(problem);
     }
-    problem.map_or_else(|| "the order has expired".to_owned(), |it| words(&Error::Api(it)))
+    problem
+        .map_or_else(|| "the order has expired".to_owned(), |problem| words(&Error::Api(problem)))
 }
 
 fn ingress_addresses(state: &State) -> String {

@@ -46,7 +46,7 @@ pub(super) fn own_certificates(state: &State) -> Vec<Site> {
     let read = |secret: &Secret| {
         Site::from_bundle(&secret.newest.data.0, Source::Secret(secret.spec.name.clone())).ok()
     };
-    state.secrets().filter(|it| is_offered(it)).filter_map(|it| read(it)).collect()
+    state.secrets().filter(|it| is_offered(it)).filter_map(|secret| read(secret)).collect()
 }
 
 /// Among the certificates in secrets that cover the host, the one that has begun and lasts longest.
@@ -66,14 +66,15 @@ pub(super) fn source_of(host: &str, own: Option<&Issued>, settings: &AcmeSetting
 
 /// When the certificate needs a successor from its source.
 pub(super) fn due_at(certificate: &Certificate) -> Timestamp {
-    let current = certificate.issued.as_ref().filter(|it| it.source == certificate.source);
+    let current = certificate.issued.as_ref().filter(|issued| issued.source == certificate.source);
     current.map_or(Timestamp(0), |issued| issued.renew_at)
 }
 
 /// When the leader may next work on an order. New settings end every wait.
 pub(super) fn attempt_at(certificate: &Certificate, settings_changed_at: Timestamp) -> Timestamp {
-    let trouble = certificate.trouble.as_ref().filter(|it| it.last_at >= settings_changed_at);
-    let retry_at = trouble.and_then(|it| it.retry_at).unwrap_or_default();
+    let trouble =
+        certificate.trouble.as_ref().filter(|trouble| trouble.last_at >= settings_changed_at);
+    let retry_at = trouble.and_then(|trouble| trouble.retry_at).unwrap_or_default();
     if certificate.order.is_some() {
         return retry_at;
     }

@@ -50,7 +50,7 @@ pub(crate) fn issuers_write(issuers: Issuers) -> StoreAction {
 
 /// Refuses settings with which no order could succeed.
 pub(crate) fn check_settings(settings: &AcmeSettings, state: &State) -> Result<(), SettingsError> {
-    if shoal_model::codec::encode(settings).map_or(true, |it| it.len() > SETTINGS_BYTES_MAX) {
+    if shoal_model::codec::encode(settings).map_or(true, |bytes| bytes.len() > SETTINGS_BYTES_MAX) {
         return Err(SettingsError::TooLarge);
     }
     let directory = settings.directory();
@@ -58,7 +58,7 @@ pub(crate) fn check_settings(settings: &AcmeSettings, state: &State) -> Result<(
         return Err(SettingsError::Directory { directory: directory.to_owned() });
     }
     roots(settings)?;
-    if let Some(email) = settings.email.as_ref().filter(|it| !it.contains('@')) {
+    if let Some(email) = settings.email.as_ref().filter(|email| !email.contains('@')) {
         return Err(SettingsError::Email { email: email.clone() });
     }
     if let Some(binding) = &settings.binding {

@@ -50,8 +50,10 @@ impl Web {
             return Err("the authority named a URL without https".into());
         }
         let payload = Payload::Bytes(body.collect().await?.to_bytes());
-        let kind = head.headers.get(http::header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
-        let headers: Vec<_> = kind.map(|it| (http::header::CONTENT_TYPE, it)).into_iter().collect();
+        let kind =
+            head.headers.get(http::header::CONTENT_TYPE).and_then(|header| header.to_str().ok());
+        let headers: Vec<_> =
+            kind.map(|kind| (http::header::CONTENT_TYPE, kind)).into_iter().collect();
         let request = Request { method: &head.method, headers: &headers, payload: &payload };
         let (head, body) = self.client.once(&url, request, None).await?.into_parts();
         Ok((head, read_body(http::Response::new(body), BODY_BYTES_MAX).await?))
@@ -68,7 +70,8 @@ impl HttpClient for Web {
             let sent = timeout(REQUEST_TIMEOUT, web.send(request)).await;
             let sent = sent.unwrap_or_else(|silence| Err(silence.into()));
             let (mut parts, body) = sent.map_err(instant_acme::Error::Other)?;
-            let wait = parts.headers.remove(RETRY_AFTER).and_then(|it| seconds(it.to_str().ok()?));
+            let wait =
+                parts.headers.remove(RETRY_AFTER).and_then(|header| seconds(header.to_str().ok()?));
             // The library adds the value to the time without a check, so it only gets a bounded one.
             let wait = wait.map(|seconds| seconds.min(30 * 24 * 3600));
             parts
@@ -77,8 +80,9 @@ impl HttpClient for Web {
             if parts.status == StatusCode::TOO_MANY_REQUESTS || parts.status.is_server_error() {
                 web.asked_wait.store(wait.unwrap_or(0), Ordering::Relaxed);
                 let detail = serde_json::from_slice::<Problem>(&body).ok().and_then(|it| it.detail);
-                let detail =
-                    detail.map_or(parts.status.to_string(), |it| format!("{}: {it}", parts.status));
+                let detail = detail.map_or(parts.status.to_string(), |detail| {
+                    format!("{}: {detail}", parts.status)
+                });
                 return Err(instant_acme::Error::Api(Problem {
                     r#type: None,
                     detail: Some(detail),
@@ -147,7 +151,7 @@ async fn fetch(client: &Client, ip: IpAddr, host: &str, path: &str) -> Result<By
     let headers = [(HOST, host)];
     let request = Request { method: &method, headers: &headers, payload: &payload };
     let mut response = client.once(&url, request, None).await?;
-    let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());
+    let location = response.headers().get(LOCATION).and_then(|header| header.to_str().ok());
     if let Some(location) = location.filter(|_| response.status().is_redirection()) {
         let target = Url::parse(&format!("http://{host}{path}"))?.join(location)?;
         let Ok(followed) = client.follow(&target, Request { headers: &[], ..request }, None).await

@@ -150,14 +150,17 @@ impl Claim for AttachContainer {
     fn bounded(self, Reporter { state, node_id, now: _ }: Reporter<'_>) -> Result<Self, RpcError> {
         let Self { container_id, name, attachments } = &self;
         let is_name = |name: &str| is_printable(name, NAME_BYTES_MAX);
-        if !is_name(name) || !attachments.iter().all(|it| is_name(&it.network)) {
+        if !is_name(name) || !attachments.iter().all(|attachment| is_name(&attachment.network)) {
             return Err(invalid(format!(
                 "the name of a container or network must have at most {NAME_BYTES_MAX} bytes and \
                  no control characters"
             )));
         }
-        let others = state.attachments_of(node_id).filter(|it| it.container_id != *container_id);
-        let stored = others.flat_map(|it| &it.endpoints).map(|endpoint| &endpoint.aliases);
+        let others = state
+            .attachments_of(node_id)
+            .filter(|attachment| attachment.container_id != *container_id);
+        let stored =
+            others.flat_map(|attachment| &attachment.endpoints).map(|endpoint| &endpoint.aliases);
         let requested =
             attachments.iter().map(|AttachmentRequest { network: _, ipv4: _, aliases }| aliases);
         let bytes_of = |aliases: &Vec<String>| {

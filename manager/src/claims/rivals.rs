@@ -18,7 +18,8 @@ pub(crate) fn yield_to_rivals(
     let holder = |name: &str| name_holder(state, node, (name, addr), now);
     let wanted = &description.hostname;
     let substitute = substitute(&description.hostname, node.id);
-    let has_substitute = node.description.as_ref().is_some_and(|it| it.hostname == substitute);
+    let has_substitute =
+        node.description.as_ref().is_some_and(|description| description.hostname == substitute);
     let correction = if let Some(other) = holder(wanted) {
         Some(format!(
             "its host name `{wanted}` belongs to node `{id}`: start its daemon with another \
@@ -26,7 +27,7 @@ pub(crate) fn yield_to_rivals(
             id = other.id
         ))
     } else if has_substitute {
-        state.services().find(|it| relies_on(it, &substitute)).map(|service| {
+        state.services().find(|service| relies_on(service, &substitute)).map(|service| {
             format!(
                 "its host name `{wanted}` is free now, but service `{}` depends on the present \
                  one: start its daemon with `--hostname {substitute}`, or change the service",
@@ -60,7 +61,10 @@ fn relies_on(service: &Service, name: &str) -> bool {
         MountKind::Bind { source, .. } | MountKind::Volume { name: source, .. } => Some(source),
         MountKind::Tmpfs { .. } => None,
     });
-    task.placement.constraints.iter().any(|it| it.to_ascii_lowercase().contains(&name))
+    task.placement
+        .constraints
+        .iter()
+        .any(|constraint| constraint.to_ascii_lowercase().contains(&name))
         || sources.any(|source| source.contains(".Node.Hostname"))
 }
 

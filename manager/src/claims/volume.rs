@@ -60,7 +60,8 @@ pub(crate) fn volume_reports(
     now: Timestamp,
 ) -> NodeReports {
     let check = |report: VolumeReport| {
-        let volume = state.volume(report.volume_id).filter(|it| it.epoch == report.epoch)?;
+        let volume =
+            state.volume(report.volume_id).filter(|volume| volume.epoch == report.epoch)?;
         let is_concerned = volume.node_id == sender || volume.guests().contains(&sender);
         is_concerned.then(|| (volume.id, checked_report(state, volume, sender, report, now)))
     };
@@ -99,7 +100,7 @@ fn checked_report(
         shortage,
     } = report;
     let status = &volume.status;
-    let copy = status.copies.iter().find(|it| it.node_id == sender).map(|stored| {
+    let copy = status.copies.iter().find(|copy| copy.node_id == sender).map(|stored| {
         let as_of = copy_age.and_then(|age| copy_time(volume, stored, age, now));
         let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
         let snapshots = copy_snapshots.into_iter().take(SNAPSHOTS_MAX).filter(|_| is_stored);
@@ -111,7 +112,7 @@ fn checked_report(
         }
     });
     let operation = operation.and_then(|(id, progress)| {
-        let own = status.operation.as_ref().filter(|it| it.id == id)?;
+        let own = status.operation.as_ref().filter(|operation| operation.id == id)?;
         let is_target = own.target == sender;
         match progress {
             Progress::Failed(reason) => (is_target || volume.node_id == sender)
@@ -119,10 +120,11 @@ fn checked_report(
             Progress::Staged | Progress::Finished => is_target.then_some((id, progress)),
         }
     });
-    let own_former = status.former.iter().filter(|it| it.node_id == sender).filter_map(|stored| {
-        let (epoch, name) = former.iter().find(|(epoch, _)| *epoch == stored.epoch)?;
-        Some((*epoch, name.as_ref().map(|name| printable_bytes(name, NAME_BYTES_MAX))))
-    });
+    let own_former =
+        status.former.iter().filter(|former| former.node_id == sender).filter_map(|stored| {
+            let (epoch, name) = former.iter().find(|(epoch, _)| *epoch == stored.epoch)?;
+            Some((*epoch, name.as_ref().map(|name| printable_bytes(name, NAME_BYTES_MAX))))
+        });
     let held = held.filter(|_| volume.node_id == sender).map(|it| holding(volume, it));
     let rehearsal =
         rehearsal.and_then(|(id, reported)| Some((id, verdict(volume, sender, id, reported)?)));

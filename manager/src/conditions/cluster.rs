@@ -43,8 +43,9 @@ fn undelivered(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
 
 /// A cluster with a single manager is the user's choice, so that is never reported.
 fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
-    let voters = || inputs.memory.members.iter().filter(|it| it.voter);
-    let missing: Vec<_> = voters().filter(|it| !it.reachable).map(|it| it.node_id).collect();
+    let voters = || inputs.memory.members.iter().filter(|member| member.voter);
+    let missing: Vec<_> =
+        voters().filter(|node_id| !node_id.reachable).map(|node_id| node_id.node_id).collect();
     let all = voters().count();
     if missing.is_empty() {
         let reason = "the cluster has two managers, and loses its quorum if either fails; promote a third node";
@@ -55,7 +56,7 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
         return None;
     }
     let is_planned =
-        |id: &NodeId| inputs.state.node(*id).is_some_and(|it| is_restarting(inputs, it));
+        |id: &NodeId| inputs.state.node(*id).is_some_and(|node| is_restarting(inputs, node));
     let reason = format!(
         "{} of {all} managers answer, so one more failure loses the quorum; missing is {}",
         all - missing.len(),
@@ -114,7 +115,8 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     if let Some(finding) = meant {
         return vec![Some(finding.graded(Severity::Notice, true))];
     }
-    let is_short_of_memory = node.description.as_ref().is_some_and(|it| it.is_short_of_memory);
+    let is_short_of_memory =
+        node.description.as_ref().is_some_and(|description| description.is_short_of_memory);
     vec![
         node.is_down().then(|| down("is down; start it, or drain it if it is to stay off", "ps")),
         node.disk_shortage().map(|shortage| {
@@ -133,10 +135,9 @@ pub(super) fn of_certificate(inputs: &Inputs<'_>, certificate: &Certificate) -> 
     let about = inputs.about(Subject::Certificate(certificate.id), &certificate.name, None);
     // A host is a valid DNS name, perhaps with a star.
     let command = format!("shoal cert inspect '{}'", certificate.name);
-    let is_ending = certificate
-        .issued
-        .as_ref()
-        .is_some_and(|it| it.not_after.since(inputs.now) <= it.not_after.since(it.not_before) / 20);
+    let is_ending = certificate.issued.as_ref().is_some_and(|issued| {
+        issued.not_after.since(inputs.now) <= issued.not_after.since(issued.not_before) / 20
+    });
     let is_first_order = certificate.issued.is_none() && certificate.trouble.is_none();
     let finding =
         about.warning(Kind::CertificateNotRenewed, &reason, &command).quoting(quote.reveal());

@@ -64,8 +64,8 @@ pub(super) struct About {
 
 impl Inputs<'_> {
     pub(super) fn about(&self, subject: Subject, name: &str, labels: Option<&Labels>) -> About {
-        let stack = labels.and_then(|it| it.get(STACK_LABEL));
-        let stack = stack.map(|it| printable(it, NAME_CHARS_MAX));
+        let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
+        let stack = stack.map(|stack| printable(stack, NAME_CHARS_MAX));
         About { subject, name: name.to_owned(), stack, now: self.now }
     }
 }
@@ -100,7 +100,10 @@ impl About {
         // To a command, `self` is the node that takes it.
         let is_plain = self.name != "self"
             && self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
-            && self.name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+            && self
+                .name
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
         if is_plain { self.name.clone() } else { self.subject.to_string() }
     }
 }

@@ -24,11 +24,13 @@ const ELECTION_MAX: Duration = Duration::from_secs(60);
 /// The node that leads, if this manager has had a recent message from it.
 pub(crate) fn leader(context: &Context, own: NodeId) -> Option<NodeId> {
     // A follower that is cut off wins no pre-vote, so Raft lets it keep the leader that it had.
-    let is_recent = context.consensus.leader_silence().is_some_and(|it| it < SILENCE_MAX);
+    let is_recent = context.consensus.leader_silence().is_some_and(|silence| silence < SILENCE_MAX);
     let leadership = context.consensus.leadership().borrow().clone();
     match leadership {
         Leadership::Leader { .. } => Some(own),
-        Leadership::Follower { leader } => leader.map(|it| it.node_id).filter(|_| is_recent),
+        Leadership::Follower { leader } => {
+            leader.map(|leader| leader.node_id).filter(|_| is_recent)
+        }
         Leadership::Stopped { .. } => None,
     }
 }
@@ -72,13 +74,15 @@ async fn follow_outage(context: &Context, connector: &dyn Connector, own: NodeId
 
 fn why(voters: &[Member], lasted: Duration, name: impl Fn(NodeId) -> String) -> Option<String> {
     let all = voters.len();
-    let reachable = voters.iter().filter(|it| it.reachable).count();
+    let reachable = voters.iter().filter(|voter| voter.reachable).count();
     if all == 0 || reachable > all / 2 {
         let text = "although no majority of the managers is missing; see its daemon's log";
         return (lasted >= ELECTION_MAX).then(|| text.to_owned());
     }
-    let missing =
-        voters.iter().filter(|it| !it.reachable).map(|it| format!("`{}`", name(it.node_id)));
+    let missing = voters
+        .iter()
+        .filter(|voter| !voter.reachable)
+        .map(|voter| format!("`{}`", name(voter.node_id)));
     Some(format!(
         "as it reaches only {reachable} of {all} managers; start or unlock {}, or repair the network",
         listed(missing)

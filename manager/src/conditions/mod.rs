@@ -33,16 +33,16 @@ pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
             found.push(routes::unreviewed(inputs));
             found
         }),
-        Subject::Node(id) => state.node(id).map(|it| cluster::of_node(inputs, it)),
-        Subject::Service(id) => state.service(id).map(|it| services::of(inputs, it)),
+        Subject::Node(id) => state.node(id).map(|node| cluster::of_node(inputs, node)),
+        Subject::Service(id) => state.service(id).map(|service| services::of(inputs, service)),
         Subject::Volume(id) => state.volume(id).map(|volume| {
             let mut found = volumes::of(inputs, volume);
             found.push(rehearsals::of(inputs, volume));
             found
         }),
-        Subject::Certificate(id) => {
-            state.certificate(id).map(|it| vec![cluster::of_certificate(inputs, it)])
-        }
+        Subject::Certificate(id) => state
+            .certificate(id)
+            .map(|certificate| vec![cluster::of_certificate(inputs, certificate)]),
         Subject::Engine | Subject::Container(_) => None,
     };
     found.into_iter().flatten().flatten().collect()
@@ -50,7 +50,7 @@ pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
 
 /// Everything that has a condition, or could have one.
 pub(crate) fn subjects(state: &State) -> impl Iterator<Item = Subject> {
-    (state.conditions().map(|it| it.subject))
+    (state.conditions().map(|condition| condition.subject))
         .chain([Subject::Cluster])
         .chain(state.nodes().map(|it| Subject::Node(it.id)))
         .chain(state.services().map(|it| Subject::Service(it.id)))

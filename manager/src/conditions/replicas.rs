@@ -33,7 +33,8 @@ pub fn replicas(state: &State, service: &Service) -> Option<Replicas> {
 }
 
 pub(super) fn count(service: &Service, places: &[Place<'_>]) -> Replicas {
-    let count = |is: &dyn Fn(&Place<'_>) -> bool| places.iter().filter(|it| is(it)).count() as u64;
+    let count =
+        |is: &dyn Fn(&Place<'_>) -> bool| places.iter().filter(|place| is(place)).count() as u64;
     let all = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => places.len() as u64,
@@ -106,7 +107,7 @@ impl<'a> Place<'a> {
             return Some(cause);
         }
         let refusals = newest.status.refusals.iter();
-        if let Some(refusal) = refusals.max_by_key(|it| it.nodes) {
+        if let Some(refusal) = refusals.max_by_key(|refusal| refusal.nodes) {
             return Some(refusal.into());
         }
         if let Some(node_id) = newest.node_id.filter(|_| !self.is_node_up(newest)) {
@@ -156,13 +157,14 @@ impl<'a> Place<'a> {
 
     fn is_starting(&self, task: &Task, now: Timestamp) -> bool {
         let status = &task.status;
-        let health_ns = task.spec.container.healthcheck.as_ref().map(|it| it.start_period_ns);
-        let liveness_ms = task.spec.liveness.as_ref().map(|it| it.start_period_ms);
+        let health_ns =
+            task.spec.container.healthcheck.as_ref().map(|healthcheck| healthcheck.start_period_ns);
+        let liveness_ms = task.spec.liveness.as_ref().map(|liveness| liveness.start_period_ms);
         let granted =
             health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
         let limit = STEP_MAX.saturating_add(granted.unwrap_or_default());
         let has_failed =
-            |it: &Task| matches!(it.status.state, TaskState::Failed | TaskState::Rejected);
+            |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
         let is_retry = task.not_before.is_some() || self.last_end(task).is_some_and(has_failed);
         !status.state.is_terminal()
             && status.refusals.is_empty()
@@ -178,7 +180,9 @@ impl<'a> Place<'a> {
         let delay = Duration::from_nanos(task.spec.restart.delay_ns.unwrap_or(0));
         let went_well = match task.status.exits.last() {
             Some(exit) => exit.is_success(),
-            None => self.last_end(task).is_some_and(|it| it.status.state == TaskState::Complete),
+            None => {
+                self.last_end(task).is_some_and(|task| task.status.state == TaskState::Complete)
+            }
         };
         went_well && delay > GRACE / 2 && task.status.refusals.is_empty() && self.is_node_up(task)
     }

@@ -58,7 +58,7 @@ fn missing_replicas(
             || (!has_begun && place.is_under_way(inputs.now))
     };
     let (excused, missing): (Vec<_>, Vec<_>) =
-        places.iter().filter(|it| !it.serves() && !it.is_done()).partition(is_excused);
+        places.iter().filter(|place| !place.serves() && !place.is_done()).partition(is_excused);
     if ready + excused.len() as u64 >= desired {
         return None;
     }
@@ -88,14 +88,17 @@ fn crash_loop(
 /// A change of the tasks' spec, such as a higher limit, ends it at once.
 fn out_of_memory(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let was_killed = |task: &Task| {
-        let mut kills = task.status.exits.iter().filter(|it| it.cause == ExitCause::OutOfMemory);
+        let mut kills =
+            task.status.exits.iter().filter(|exit| exit.cause == ExitCause::OutOfMemory);
         // The node's clock may be ahead.
         kills.any(|exit| inputs.now.since(exit.at.min(task.meta.updated_at)) < HOUR)
     };
     let tasks = inputs.state.tasks_by_service(service.id);
     let task = tasks
-        .filter(|it| it.spec_version == service.spec_version && it.desired != TaskState::Remove)
-        .find(|it| was_killed(it))?;
+        .filter(|task| {
+            task.spec_version == service.spec_version && task.desired != TaskState::Remove
+        })
+        .find(|task| was_killed(task))?;
     let why = match task.spec.resources.limits.memory_bytes >> 20 {
         0 => "because its node ran out of memory".to_owned(),
         limit => format!("for lack of memory; its limit is {limit} MiB"),
@@ -105,7 +108,7 @@ fn out_of_memory(inputs: &Inputs<'_>, about: &About, service: &Service) -> Optio
 }
 
 fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
-    let status = service.update_status.as_ref().filter(|it| it.canary.is_none())?;
+    let status = service.update_status.as_ref().filter(|status| status.canary.is_none())?;
     let stuck = |how: &str, cause: Cause| {
         let reason = format!("the update of service `{}` {how}", about.name);
         about.caused(Kind::UpdateStuck, &reason, Some(cause), &explain(about))
@@ -116,7 +119,7 @@ fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option
     }
     let found = status.state.is_moving().then(|| obstacle(inputs.state, service, inputs.now));
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
-    let refusal = task.status.refusals.iter().max_by_key(|it| it.nodes);
+    let refusal = task.status.refusals.iter().max_by_key(|refusal| refusal.nodes);
     let cause = refusal.map_or_else(|| Cause::Quoted(task.status.err.clone()), Cause::from);
     Some(stuck("is stuck", cause).after(GRACE))
 }
@@ -144,7 +147,7 @@ fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
 
 /// Only a rollback that the cluster chose counts. The next change of the service forgets it.
 fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
-    let status = service.update_status.as_ref().filter(|it| it.state.is_rollback())?;
+    let status = service.update_status.as_ref().filter(|status| status.state.is_rollback())?;
     let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
     (inputs.now.since(status.started_at) < DAY).then(|| {
         let reason =

@@ -25,7 +25,7 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     // A name is unique only on its node.
     let mut namesakes =
         inputs.state.nodes().filter_map(|node| inputs.state.volume_by_name(node.id, &volume.name));
-    let is_unique = namesakes.all(|it| it.id == volume.id);
+    let is_unique = namesakes.all(|namesake| namesake.id == volume.id);
     let argument = if is_unique { about.argument() } else { volume.id.to_string() };
     let what = format!("volume `{}` on `{}`", volume.name, inputs.state.node_name(volume.node_id));
     let command = format!("shoal volume backup {argument}");
@@ -60,11 +60,11 @@ fn late_copies(
         return None;
     }
     let cause = status.problem.as_deref();
-    let cause = cause.or_else(|| status.copies.iter().find_map(|it| it.problem.as_deref()));
+    let cause = cause.or_else(|| status.copies.iter().find_map(|copy| copy.problem.as_deref()));
     // The first transfer takes as long as the data needs.
     let is_first = cause.is_none()
         && volume.whole_copies().count() == recent
-        && inputs.state.node(volume.node_id).is_some_and(|it| !it.is_down());
+        && inputs.state.node(volume.node_id).is_some_and(|node| !node.is_down());
     let state = if is_first { "; the others are being made" } else { "" };
     let reason = format!("{what} has {recent} of {} recent standby copies{state}", policy.count);
     let finding =

@@ -20,10 +20,11 @@ const SILENCES_MAX: usize = 100;
 
 impl Handler for ListReceivers {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Receiver>, Failure> {
-        let mut all: Vec<_> = call.state.receivers().map(|it| Receiver::clone(it)).collect();
+        let mut all: Vec<_> =
+            call.state.receivers().map(|receiver| Receiver::clone(receiver)).collect();
         for Receiver { spec, .. } in &mut all {
             let server = shoal_http::parse_url(&spec.url.0).map(|it| it.origin());
-            spec.url.0 = server.map(|it| it.ascii_serialization()).unwrap_or_default();
+            spec.url.0 = server.map(|server| server.ascii_serialization()).unwrap_or_default();
             spec.key.0.clear();
         }
         Ok(all)

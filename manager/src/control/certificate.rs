@@ -41,7 +41,9 @@ impl Handler for RenewCertificate {
         let Self(name) = self;
         let now = call.context.clock.now();
         let decide = |state: &State| {
-            let found = state.certificate_by_name(&name).filter(|it| it.unused_since.is_none());
+            let found = state
+                .certificate_by_name(&name)
+                .filter(|certificate| certificate.unused_since.is_none());
             let mut certificate =
                 found.ok_or_else(|| Failure::not_found("certificate", &name))?.clone();
             if let Source::Secret(secret) = &certificate.source {

@@ -163,8 +163,12 @@ async fn try_next_root(
     cluster: &Cluster,
 ) -> Result<(), Failure> {
     let changed = |root: &RootCa| {
-        let before = stored.external_cas_of(root).map(|it| (&it.url, &it.options));
-        !before.eq(cluster.external_cas_of(root).map(|it| (&it.url, &it.options)))
+        let before = stored
+            .external_cas_of(root)
+            .map(|external_ca| (&external_ca.url, &external_ca.options));
+        !before.eq(cluster
+            .external_cas_of(root)
+            .map(|external_ca| (&external_ca.url, &external_ca.options)))
     };
     let root = match (&stored.root_rotation, &cluster.root_rotation) {
         (None, Some(RootRotation::Announcing(next))) => next,
@@ -220,7 +224,8 @@ fn rotate_root(
     cluster.root_rotation = Some(RootRotation::Announcing(next));
     for former in &mut cluster.former_managers {
         // A former manager that is still in Raft is about to get the next key with the log.
-        former.is_being_shut_out = state.node(former.node_id).is_none_or(|it| it.manager.is_none());
+        former.is_being_shut_out =
+            state.node(former.node_id).is_none_or(|node| node.manager.is_none());
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ impl Handler for SetClusterBackup {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let policy = self.0.map(|it| *it);
         let now = call.context.clock.now();
-        if let Some(schedule) = policy.as_ref().and_then(|it| it.schedule.as_ref()) {
+        if let Some(schedule) = policy.as_ref().and_then(|policy| policy.schedule.as_ref()) {
             let invalid = |why: String| Failure::invalid(format!("`Schedule`: {why}"));
             if schedule.times.len() > SCHEDULE_BYTES_MAX {
                 return Err(invalid(format!(
@@ -34,8 +34,8 @@ impl Handler for SetClusterBackup {
         }
         change(call, |state, cluster| {
             let before = std::mem::replace(&mut cluster.backup_policy, policy.clone());
-            let own = policy.as_ref().map(|it| &it.repository);
-            own.map_or(Ok(()), |it| state.check_cluster_repository(it))
+            let own = policy.as_ref().map(|policy| &policy.repository);
+            own.map_or(Ok(()), |own| state.check_cluster_repository(own))
                 .map_err(Failure::invalid)?;
             // The records are about one repository.
             if before.map(|it| it.repository.location).as_ref() != own.map(|it| &it.location) {
@@ -59,7 +59,7 @@ impl Handler for BackUpCluster {
                 ));
             }
             let backups = &mut cluster.backups;
-            let ended = [backups.last_success.as_ref().map(|it| it.id), backups.last_failure.as_ref().map(|it| it.id)];
+            let ended = [backups.last_success.as_ref().map(|last_success| last_success.id), backups.last_failure.as_ref().map(|failure| failure.id)];
             if backups.wanted != Some(id) && !ended.contains(&Some(id)) {
                 (backups.wanted, backups.handled_until) = (Some(id), now);
             }

@@ -80,9 +80,10 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
 /// What a failover would lose, for each of the task's volumes whose holder is silent. A stored refusal can't say that,
 /// as it changes with time.
 fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
-    let bound =
-        state.volumes_bound_to(slot_of(task)).filter(|it| task.spec.mount_of(&it.name).is_some());
-    let lost = bound.filter(|it| state.ready_node(it.node_id).is_none());
+    let bound = state
+        .volumes_bound_to(slot_of(task))
+        .filter(|volume| task.spec.mount_of(&volume.name).is_some());
+    let lost = bound.filter(|volume| state.ready_node(volume.node_id).is_none());
     let notes = lost.filter_map(|volume| {
         let reachable = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
         let (node_id, as_of) = reachable.max_by_key(|(_, as_of)| *as_of)?;
@@ -384,8 +385,9 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
     // The way out of a wait for data is never to add a node, so the volume's remedy comes before all others.
     refusals.sort_by_key(|refusal| refusal.filter != RefusalKind::Volume);
     // These hold on every node, so the filters don't show them.
-    let everywhere = task.status.refusals.iter().find(|it| {
-        it.filter == RefusalKind::Address || (it.filter == RefusalKind::Volume && it.nodes == 0)
+    let everywhere = task.status.refusals.iter().find(|refusal| {
+        refusal.filter == RefusalKind::Address
+            || (refusal.filter == RefusalKind::Volume && refusal.nodes == 0)
     });
     if let Some(refusal) = everywhere.filter(|_| fitting) {
         // A node fits, and the network has no address for the task there or anywhere else.

@@ -17,7 +17,9 @@ impl Handler for FindService {
     async fn handle(self, call: Call<'_>) -> Result<ServiceView, Failure> {
         let state = call.state;
         let found = find("service", &self.0, state.service_by_name(&self.0), |bits| {
-            state.services_within(ids(bits, ServiceId::from_bits)).filter(|it| !it.pending_delete)
+            state
+                .services_within(ids(bits, ServiceId::from_bits))
+                .filter(|service| !service.pending_delete)
         })?;
         Ok(service::view(state, found, call.context.clock.now()))
     }
@@ -74,7 +76,7 @@ impl Handler for FindSecret {
         let state = call.state;
         let found = find(kind.as_str(), &text, state.secret_by_name(kind, &text), |bits| {
             let within = state.secrets_within(ids(bits, SecretId::from_bits));
-            within.map(|it| &**it).filter(|it| it.spec.kind == kind)
+            within.map(|secret| &**secret).filter(|it| it.spec.kind == kind)
         })?;
         Ok(found.id)
     }

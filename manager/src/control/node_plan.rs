@@ -53,10 +53,12 @@ impl Handler for PlanNodeLoss {
         }
         let status = NodeStatus { state: NodeState::Down, ..node.status.clone() };
         let members = call.context.consensus.members();
-        let voters = || members.iter().filter(|it| it.voter);
+        let voters = || members.iter().filter(|member| member.voter);
         let mut loss = NodeLoss {
             voters: voters().count() as u64,
-            voters_left: voters().filter(|it| it.reachable && it.node_id != id).count() as u64,
+            voters_left: voters()
+                .filter(|node_id| node_id.reachable && node_id.node_id != id)
+                .count() as u64,
             ..NodeLoss::default()
         };
         with_forecast(call, move |call, mut copy, goes_on| {
@@ -72,7 +74,7 @@ impl Handler for PlanNodeLoss {
                     running(state.tasks()).filter(|it| it.on_partition == OnPartition::Stop);
                 stop(&mut copy, fenced)?;
             }
-            let local = || state.volumes_by_node(id).filter(|it| it.has_local_data());
+            let local = || state.volumes_by_node(id).filter(|volume| volume.has_local_data());
             let mut targets = std::collections::BTreeMap::new();
             for failover in
                 local().filter_map(|volume| failover::automatic(state, volume, now).ok())

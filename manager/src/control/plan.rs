@@ -99,7 +99,8 @@ pub(super) fn outcome(
         let mut plan = ServicePlan {
             before: before.service(id).map(|service| service.spec.clone()),
             after: after.map(|service| service.spec.clone()),
-            next_run: after.and_then(|it| it.runs.next_due(it.spec.schedule.as_ref()?)),
+            next_run: after
+                .and_then(|service| service.runs.next_due(service.spec.schedule.as_ref()?)),
             starts_run: after.is_some_and(|after| starts_run(before.service(id), after)),
             serving_min,
             unfinished,
@@ -226,7 +227,8 @@ fn starts_run(before: Option<&Arc<Service>>, after: &Service) -> bool {
     match (&after.spec.schedule, before) {
         (Some(_), before) => before.is_some_and(|before| before.runs.log != after.runs.log),
         (None, before) => {
-            after.spec.job.is_some() && before.is_none_or(|it| it.spec_version < after.spec_version)
+            after.spec.job.is_some()
+                && before.is_none_or(|before| before.spec_version < after.spec_version)
         }
     }
 }
@@ -243,7 +245,7 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
     let dies = |node_id| is_lost(after, node_id) && !is_lost(before, node_id);
     // The task that is there now, and the one that starts or waits.
     let mut places: BTreeMap<_, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
-    for task in before.tasks_by_service(id).filter(|it| is_wanted(it) && it.occupies_node()) {
+    for task in before.tasks_by_service(id).filter(|task| is_wanted(task) && task.occupies_node()) {
         if is_placed(task) {
             let old = &mut places.entry(place(task)).or_default().0;
             *old = old.filter(|old| old.meta.created_at < task.meta.created_at).or(Some(&**task));
@@ -283,13 +285,14 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
 /// Notes why the service does not reach its spec, or how long that takes.
 fn judge(state: &State, declared: &Service, at_end: &Service, plan: &mut ServicePlan) {
     let waiting = plan.tasks.iter().filter(|task| task.step == TaskStep::Wait).count();
-    let was_moving = declared.update_status.as_ref().is_some_and(|it| it.state.is_moving());
+    let was_moving = declared.update_status.as_ref().is_some_and(|status| status.state.is_moving());
     let update = at_end.update_status.as_ref().filter(|_| was_moving);
     let mut tasks = state.tasks_by_service(at_end.id);
     let is_nowhere = at_end.spec.mode == ServiceMode::Global
         && at_end.spec.schedule.is_none()
         && !tasks.any(|task| task.desired <= TaskState::Running);
-    plan.waits_s = update.and_then(|it| Some(it.completed_at?.since(it.started_at).as_secs()));
+    plan.waits_s =
+        update.and_then(|update| Some(update.completed_at?.since(update.started_at).as_secs()));
     plan.obstacle = match update {
         _ if plan.unfinished => None,
         Some(update) if update.state.is_moving() => Some("the update gets stuck".to_owned()),

@@ -77,7 +77,7 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
     let relations = state.relations(service);
     let task = state.tasks_by_service(service.id).next().filter(|_| !relations.is_empty());
     let request: Option<TaskRequest> = task.map(|task| request_of(state, task));
-    let counts = request.map(|it| unmet(&cluster_of(state), &it)).unwrap_or_default();
+    let counts = request.map(|request| unmet(&cluster_of(state), &request)).unwrap_or_default();
     let fixed = service.spec.why_immovable();
     let mut lines = Vec::new();
     for (position, relation) in relations.iter().enumerate() {
@@ -95,7 +95,8 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
         lines.push(format!("{relation}: {verdict}"));
     }
     let name = &service.spec.name;
-    let moving = service.rebalance.current.and_then(|it| Some((state.task(it.new)?, it.to)));
+    let moving =
+        service.rebalance.current.and_then(|current| Some((state.task(current.new)?, current.to)));
     lines.extend(moving.map(|(task, to)| {
         format!("`{}` is being moved to node `{}`", task.name(), state.node_name(to))
     }));

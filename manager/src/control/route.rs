@@ -52,7 +52,7 @@ impl Viewer<'_> {
             .certificate_by_name(spec.key.host.as_str())
             .filter(|_| spec.options.tls == RouteTls::Required);
         let mut problems = self.node_problems.clone();
-        problems.extend(certificate.and_then(|it| it.problem(self.now)));
+        problems.extend(certificate.and_then(|certificate| certificate.problem(self.now)));
         problems.extend(closed_by.map(ToString::to_string));
         if ready_tasks == 0 && leads_to_tasks(spec) {
             problems.push(format!(
@@ -61,8 +61,10 @@ impl Viewer<'_> {
         }
         problems.extend(obstacle(state, service, spec));
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
-        let mut certificate = certificate.map(|it| it.without_keys());
-        if let Some(issued) = certificate.as_mut().and_then(|it| it.issued.as_mut()) {
+        let mut certificate = certificate.map(|certificate| certificate.without_keys());
+        if let Some(issued) =
+            certificate.as_mut().and_then(|certificate| certificate.issued.as_mut())
+        {
             issued.chain_der.clear();
         }
         RouteView {
@@ -106,7 +108,7 @@ fn ready_tasks(state: &State, id: ServiceId) -> impl Iterator<Item = &Task> {
 pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Vec<String> {
     let routes: Vec<_> = state.routes_of(service.id).collect();
     let missing: BTreeSet<_> =
-        routes.iter().filter_map(|it| obstacle(state, service, it.spec)).collect();
+        routes.iter().filter_map(|route| obstacle(state, service, route.spec)).collect();
     let mut lines = Vec::from_iter(missing);
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));

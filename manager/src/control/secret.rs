@@ -45,7 +45,8 @@ impl Handler for RemoveSecret {
         let Some(secret) = call.state.secret(id) else {
             return if call.repeated { Ok(()) } else { Err(Failure::not_found("secret", id)) };
         };
-        let users: Vec<_> = call.state.secret_users(id).map(|it| it.spec.name.as_str()).collect();
+        let users: Vec<_> =
+            call.state.secret_users(id).map(|service| service.spec.name.as_str()).collect();
         if !users.is_empty() {
             let kind = secret.spec.kind;
             let name = &secret.spec.name;
@@ -57,7 +58,7 @@ impl Handler for RemoveSecret {
         }
         let is_needed =
             |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;
-        if call.state.issuers().is_some_and(|it| it.settings.secrets().any(is_needed)) {
+        if call.state.issuers().is_some_and(|issuers| issuers.settings.secrets().any(is_needed)) {
             return Err(Failure::precondition(format!(
                 "secret '{}' is needed for ordering certificates; change `shoal cert config` first",
                 secret.spec.name

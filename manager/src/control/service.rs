@@ -69,7 +69,9 @@ impl Handler for UpdateService {
                 let has_effect = match rollback {
                     false => {
                         wanted == stored.spec
-                            && canary.is_none_or(|_| canary == stored.canary().map(|it| it.percent))
+                            && canary.is_none_or(|_| {
+                                canary == stored.canary().map(|canary| canary.percent)
+                            })
                     }
                     true => {
                         !is_current

@@ -133,7 +133,8 @@ impl Handler for RemoveStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
             let stack = state.stack_by_name(&self.0);
-            let removal = stack.map(|it| StoreAction::Remove { key: it.key(), version: None });
+            let removal =
+                stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });
             let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
             Ok((Vec::from_iter(removal), Vec::from_iter(ids)))
         };
@@ -197,7 +198,8 @@ fn steps<'a>(
 
 /// The answer to a repeated request whose first attempt has taken effect.
 fn committed(state: &State, name: &str, id: DeploymentId) -> Option<Deployed> {
-    let version = state.stack_by_name(name)?.versions().find(|it| it.deployment_id == id)?;
+    let version =
+        state.stack_by_name(name)?.versions().find(|version| version.deployment_id == id)?;
     Some(Deployed { number: version.number, restores: version.restores, ..Deployed::default() })
 }
 
@@ -229,7 +231,8 @@ async fn discard(context: &Context, ids: &[DeploymentId]) {
 fn restore_data(state: &State, item: &mut Item) {
     let Content::Secret(secret) = &mut item.content else { return };
     let SecretData::Written { id, revision } = secret.data else { return };
-    let kept = state.secret(id).map(|it| it.revision(revision)).filter(|it| it.number == revision);
+    let kept =
+        state.secret(id).map(|secret| secret.revision(revision)).filter(|it| it.number == revision);
     secret.data = kept.map_or(SecretData::Unknown, |kept| SecretData::New(kept.data.clone()));
 }
 
@@ -261,7 +264,7 @@ fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> {
 
 /// The newest earlier version that completed, or else the one before the current.
 fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
-    let completed = earlier(stack).rfind(|it| it.state == DeploymentState::Completed);
+    let completed = earlier(stack).rfind(|version| version.state == DeploymentState::Completed);
     completed.or_else(|| earlier(stack).next_back()).ok_or_else(|| {
         Failure::precondition(format!("stack `{}` has no earlier version", stack.name))
     })

@@ -102,8 +102,8 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
         let stored = state.service_by_name(&service.spec.name);
         Member {
             name: service.spec.name.clone(),
-            id: stored.map(|it| it.id),
-            earlier_specs: stored.map(|it| it.history.replaced),
+            id: stored.map(|service| service.id),
+            earlier_specs: stored.map(|service| service.history.replaced),
             stage: Stage::Waiting,
         }
     });
@@ -154,7 +154,9 @@ fn trim(earlier: &mut Vec<StackVersion>) {
     while earlier.len() > EARLIER_VERSIONS_MAX
         || earlier.iter().map(|version| version.bytes).sum::<u64>() > STACK_BYTES_MAX
     {
-        let Some(oldest) = earlier.iter().position(|it| Some(it.number) != needed) else { break };
+        let Some(oldest) = earlier.iter().position(|version| Some(version.number) != needed) else {
+            break;
+        };
         earlier.remove(oldest);
     }
 }
@@ -258,7 +260,9 @@ fn check_shape(steps: &Steps<'_>, version: &StackVersion) -> Result<(), Failure>
             _ => return Ok(()),
         };
         let mut dependencies = item.service().into_iter().flat_map(|it| &it.dependencies);
-        let why = match dependencies.find(|it| !seen.contains(&("service", it.service.clone()))) {
+        let why = match dependencies
+            .find(|dependency| !seen.contains(&("service", dependency.service.clone())))
+        {
             Some(it) => format!("depends on `{}`, which must be listed before it", it.service),
             None if !seen.insert((kind, name.clone())) => "is listed twice".to_owned(),
             None if !is_of(steps.name, labels) => "lacks the label of the stack".to_owned(),
@@ -343,7 +347,8 @@ fn try_secret(
 ) -> Result<(), Failure> {
     let kind = secret.spec.kind;
     let name = secret.spec.name.clone();
-    let revision = |state: &State| state.secret_by_name(kind, &name).map(|it| it.newest.number);
+    let revision =
+        |state: &State| state.secret_by_name(kind, &name).map(|secret| secret.newest.number);
     let before = revision(&copy.state);
     let actions = steps.secret(&copy.state, secret)?;
     if secret.data == SecretData::Unknown && steps.is_rollback {

@@ -37,7 +37,7 @@ impl Handler for SteerService {
 
 fn unfinished(service: &Service) -> Result<&UpdateStatus, Failure> {
     let status = service.update_status.as_ref();
-    status.filter(|it| it.state.is_moving() || it.state.is_paused()).ok_or_else(|| {
+    status.filter(|status| status.state.is_moving() || status.state.is_paused()).ok_or_else(|| {
         let name = &service.spec.name;
         Failure::precondition(format!(
             "service `{name}` has no unfinished update: `shoal svc history {name}` shows its versions"
@@ -96,7 +96,7 @@ fn promote(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
 fn abort(stored: &Service, call: Call<'_>) -> Decision {
     // A rollback in progress may lead to another version. `restore` determines that.
     let status = stored.update_status.as_ref();
-    if call.repeated && status.is_none_or(|it| it.state == UpdateState::RollbackCompleted) {
+    if call.repeated && status.is_none_or(|status| status.state == UpdateState::RollbackCompleted) {
         return Ok(Vec::new());
     }
     unfinished(stored)?;

@@ -48,7 +48,12 @@ fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
             task.service_name
         )));
     }
-    if volume.status.operation.as_ref().is_some_and(|it| state.node(it.target).is_some()) {
+    if volume
+        .status
+        .operation
+        .as_ref()
+        .is_some_and(|operation| state.node(operation.target).is_some())
+    {
         refuse_operation(volume)?;
     }
     if let Some(node) = state.unsettled_node(volume).map(|id| state.node_name(id)) {
@@ -113,8 +118,8 @@ pub(crate) fn policy_change(
     keep_snapshots(state, stored, &mut policy);
     set_policy(&mut volume, policy, now);
     // The target of an operation has staged the data in the layout and the size of the old policy.
-    let shape = |it: &Volume| {
-        (it.policy.copies.is_some(), it.wanted_layout(), it.policy.image_size_bytes())
+    let shape = |volume: &Volume| {
+        (volume.policy.copies.is_some(), volume.wanted_layout(), volume.policy.image_size_bytes())
     };
     if shape(stored) != shape(&volume) {
         refuse_operation(stored)?;
@@ -159,8 +164,8 @@ pub(crate) fn backup(
     let volume = local_volume(state, request.volume_id)?;
     let backups = &volume.status.backups;
     let ended = [
-        backups.last_success.as_ref().map(|it| it.id),
-        backups.last_failure.as_ref().map(|it| it.id),
+        backups.last_success.as_ref().map(|last_success| last_success.id),
+        backups.last_failure.as_ref().map(|failure| failure.id),
     ];
     if backups.wanted == Some(request.id) || ended.contains(&Some(request.id)) {
         return Ok(Vec::new());

@@ -52,7 +52,7 @@ impl Handler for AdoptVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let context = call.context;
         if self.holder_is_off
-            && call.state.volume(self.volume_id).is_some_and(|it| !has_begun(it, self.id))
+            && call.state.volume(self.volume_id).is_some_and(|volume| !has_begun(volume, self.id))
         {
             await_silence(context, self.volume_id).await;
         }
@@ -135,7 +135,9 @@ fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, 
             let has_stray =
                 |node: &&Node| stamps::strays(state, node).any(|found| found.name == *name);
             candidates.extend(
-                former.filter(|it| it.aside_as.as_ref() == Some(name)).map(|it| it.node_id),
+                former
+                    .filter(|former| former.aside_as.as_ref() == Some(name))
+                    .map(|former| former.node_id),
             );
             candidates.extend(state.nodes_with_data().filter(has_stray).map(|node| node.id));
         }

@@ -79,13 +79,14 @@ impl Handler for ReplaceVolumeData {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let context = call.context;
         if self.holder_is_off
-            && call.state.volume(self.volume_id).is_some_and(|it| !has_begun(it, self.id))
+            && call.state.volume(self.volume_id).is_some_and(|volume| !has_begun(volume, self.id))
         {
             await_silence(context, self.volume_id).await;
         }
         let decide = |state: &State| {
-            let is_missing =
-                state.volume(self.volume_id).is_some_and(|it| context.volume_feeds.is_missing(it));
+            let is_missing = state
+                .volume(self.volume_id)
+                .is_some_and(|volume| context.volume_feeds.is_missing(volume));
             Ok((replacement(state, &self, is_missing, context.clock.now(), &*context.ids)?, ()))
         };
         let state = context.store.view();
@@ -151,8 +152,8 @@ pub(crate) fn replacement(
             .map(|part| begun(part.volume, failover.operation(part, id_of(part.volume), now)))
             .collect();
     }
-    others.retain(|it| {
-        *source == Source::Holder && target != volume.node_id && it.node_id == volume.node_id
+    others.retain(|other| {
+        *source == Source::Holder && target != volume.node_id && other.node_id == volume.node_id
     });
     let all = others.into_iter().chain([volume]);
     all.map(|member| begun(member, operation(id_of(member), source.clone(), target, now))).collect()
@@ -202,15 +203,18 @@ pub(super) fn check_stamps(
 /// Checks that an operation can begin on the volume. A switch can't be taken back, so one that never ends must give way.
 pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> {
     let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
-    let has_switched =
-        volume.status.operation.as_ref().is_some_and(|it| it.step == Step::Activating);
+    let has_switched = volume
+        .status
+        .operation
+        .as_ref()
+        .is_some_and(|operation| operation.step == Step::Activating);
     if is_stuck && has_switched { Ok(()) } else { refuse_operation(volume) }
 }
 
 pub(super) fn has_begun(volume: &Volume, id: OperationId) -> bool {
     let status = &volume.status;
-    status.operation.as_ref().is_some_and(|it| it.id == id)
-        || status.last_operation.as_ref().is_some_and(|it| it.id == id)
+    status.operation.as_ref().is_some_and(|operation| operation.id == id)
+        || status.last_operation.as_ref().is_some_and(|operation| operation.id == id)
 }
 
 fn check_backup(
@@ -249,9 +253,10 @@ pub(super) fn check_holder(
             _ => Ok(false),
         };
     }
-    let holder = state.node(volume.node_id).map(|it| &**it);
+    let holder = state.node(volume.node_id).map(|node| &**node);
     if request.source == Source::Holder {
-        let is_ambiguous = state.volumes().any(|it| it.name == *name && it.id != volume.id);
+        let is_ambiguous =
+            state.volumes().any(|other| other.name == *name && other.id != volume.id);
         let way_out = shoal_scheduler::way_out(volume, holder, is_ambiguous);
         return Err(ReplaceError::HolderLost { node, way_out });
     }
@@ -281,7 +286,10 @@ fn choose_target(
         check_storage(state, volume, node)?;
         match request.source {
             Source::Holder if node.id != volume.node_id => {
-                let along = companions.iter().copied().filter(|it| it.node_id == volume.node_id);
+                let along = companions
+                    .iter()
+                    .copied()
+                    .filter(|companion| companion.node_id == volume.node_id);
                 along.chain([volume]).try_for_each(|it| {
                     check_storage(state, it, node)?;
                     check_tasks(state, it, node).and(check_apart(state, it, node))
@@ -404,18 +412,19 @@ pub(crate) fn creation(
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     let RestoreNewVolume { volume_id, id, name, node_id, repository, choice } = request;
-    if state.volume(*volume_id).is_some_and(|it| has_begun(it, *id)) {
+    if state.volume(*volume_id).is_some_and(|volume| has_begun(volume, *id)) {
         return Ok(Vec::new());
     }
     validate::volume_name("Name", name)?;
     check_backup(state, repository, choice)?;
     let named = state.volumes().map(|it| &**it).filter(|it| it.name == *name);
-    let has_failed =
-        |it: &&Volume| it.epoch == 1 && it.status.awaits_data && it.status.operation.is_none();
+    let has_failed = |volume: &&Volume| {
+        volume.epoch == 1 && volume.status.awaits_data && volume.status.operation.is_none()
+    };
     let (failed, others): (Vec<&Volume>, Vec<&Volume>) = named.partition(has_failed);
     // Volumes of one name from several nodes come back side by side.
     let is_sibling =
-        |it: &Volume| restored_from(it).is_some_and(|from| Some(from) != choice.volume_id);
+        |volume: &Volume| restored_from(volume).is_some_and(|from| Some(from) != choice.volume_id);
     if let Some(other) =
         others.iter().find(|it| node_id.map_or(!is_sibling(it), |id| id == it.node_id))
     {
@@ -453,8 +462,8 @@ pub(crate) fn creation(
 
 /// The volume whose backup this one has got, or is getting.
 fn restored_from(volume: &Volume) -> Option<VolumeId> {
-    let last = volume.status.last_operation.as_ref().map(|it| &it.source);
-    match volume.status.operation.as_ref().map(|it| &it.source).or(last)? {
+    let last = volume.status.last_operation.as_ref().map(|operation| &operation.source);
+    match volume.status.operation.as_ref().map(|operation| &operation.source).or(last)? {
         Source::Backup { choice, .. } => choice.volume_id,
         Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
     }

@@ -215,8 +215,8 @@ impl Watch {
                 WatchEvent::Service(Box::new(service::listed(state, &it, self.context.clock.now())))
             }
             Entity::Task(task) => {
-                let network = |it: &Endpoint| {
-                    Some((it.network_id, Network::clone(state.network(it.network_id)?)))
+                let network = |endpoint: &Endpoint| {
+                    Some((endpoint.network_id, Network::clone(state.network(endpoint.network_id)?)))
                 };
                 let networks = task.endpoints.iter().filter_map(network).collect();
                 WatchEvent::Task(Box::new(Task::clone(&task)), networks)

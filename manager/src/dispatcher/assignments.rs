@@ -128,7 +128,8 @@ pub fn complete(
     sequence: u64,
     holds: Holds<'_>,
 ) -> Vec<AssignmentsMessage> {
-    let tasks = || state.tasks_by_node(node_id).map(|it| &**it).filter(|it| belongs(it, node_id));
+    let tasks =
+        || state.tasks_by_node(node_id).map(|task| &**task).filter(|it| belongs(it, node_id));
     let files = task_files::of_tasks(state, tasks());
     let changes = files.into_iter().chain(tasks().flat_map(|task| changes_for(state, task, holds)));
     let standstill = standstill(state, node_id);

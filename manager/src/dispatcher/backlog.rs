@@ -194,7 +194,8 @@ impl Backlog {
 
 /// Whether the store has all of the description that its feature level can hold.
 fn is_stored(state: &State, node: &Node, description: &NodeDescription) -> bool {
-    let at_level = |it: &NodeDescription| codec::encode_at(state.feature_level(), it).ok();
+    let at_level =
+        |description: &NodeDescription| codec::encode_at(state.feature_level(), description).ok();
     let stored = node.description.as_ref();
     stored.is_some_and(|stored| stored == description || at_level(stored) == at_level(description))
 }
@@ -208,7 +209,7 @@ fn materialized(
     let is_new = |name: &String| {
         state
             .volume_by_name(node_id, name)
-            .is_some_and(|it| !it.materialized && !it.status.awaits_data)
+            .is_some_and(|volume| !volume.materialized && !volume.status.awaits_data)
     };
     let names: Vec<_> = names.filter(is_new).collect();
     (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })

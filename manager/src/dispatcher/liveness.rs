@@ -101,7 +101,8 @@ impl Liveness {
     /// The part of [`Self::silence`] that is held against the node: see [`Self::extend_grace`].
     pub fn unexcused_silence(&self, node_id: NodeId, now: Instant) -> Duration {
         let arrival = self.arrival.filter(|_| !self.knows(node_id));
-        self.silence(node_id, now).min(arrival.map_or(Duration::MAX, |it| self.since(it, now)))
+        self.silence(node_id, now)
+            .min(arrival.map_or(Duration::MAX, |arrival| self.since(arrival, now)))
     }
 
     /// Whether the node was heard since this leader leads, and has not signed off.

@@ -145,7 +145,7 @@ async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
         let state = context.store.view();
         state
             .node(caller.node_id)
-            .is_some_and(|it| it.public_key_digest == caller.public_key_digest)
+            .is_some_and(|node| node.public_key_digest == caller.public_key_digest)
     };
     if knows() {
         return None;

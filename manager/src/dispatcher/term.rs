@@ -31,7 +31,7 @@ impl Term {
         let outbox = Arc::new(Outbox::default());
         let state = self.context.store.view();
         let was_present =
-            state.node(node_id).is_some_and(|it| it.description.is_some() && !it.is_down());
+            state.node(node_id).is_some_and(|node| node.description.is_some() && !node.is_down());
         let mut live = self.live.lock();
         // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others may be in the queue.
         if state.slowdown() > 1 && was_present && !live.liveness.knows(node_id) {

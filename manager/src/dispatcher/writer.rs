@@ -47,7 +47,8 @@ impl Writer {
 
     /// Queues without waiting: a session must go on answering heartbeats. False: the queue is full.
     pub(super) fn report(&self, report: Report) -> bool {
-        let bytes = codec::encode(&report.actions).ok().and_then(|it| it.len().try_into().ok());
+        let bytes =
+            codec::encode(&report.actions).ok().and_then(|bytes| bytes.len().try_into().ok());
         let bytes = bytes.unwrap_or(u32::MAX).min(REPORTS_WAITING_BYTES_MAX);
         let room = Arc::clone(&self.room).try_acquire_many_owned(bytes);
         let is_queued = room.is_ok_and(|room| self.sender.try_send((report, room)).is_ok());

@@ -69,7 +69,7 @@ pub(super) fn is_manager(state: &State, node: NodeId) -> bool {
 /// Whether the node is a manager or a builder.
 pub(super) fn is_trusted(state: &State, node: NodeId) -> bool {
     is_manager(state, node)
-        || state.node(node).is_some_and(|it| it.spec.labels.contains_key(BUILDER_LABEL))
+        || state.node(node).is_some_and(|node| node.spec.labels.contains_key(BUILDER_LABEL))
 }
 
 /// Returns the node's architecture, or an empty text if the node has not described itself.

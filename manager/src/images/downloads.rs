@@ -53,7 +53,8 @@ impl Downloads {
         now_ms: u64,
     ) -> bool {
         let released = self.released.get(image).is_some_and(|until| now_ms < *until);
-        let is_it = |used: Reference| used.digest().map_or(tags.contains(&used), |it| it == image);
+        let is_it =
+            |used: Reference| used.digest().map_or(tags.contains(&used), |digest| digest == image);
         state.node(node).is_some()
             && (released || is_manager(state, node) || task_images(state, node).any(is_it))
     }

@@ -56,7 +56,7 @@ pub(super) fn resolve(
         });
     }
     let mut hears_workers =
-        !state.nodes().any(|it| it.spec.labels.contains_key(MANAGERS_ONLY_LABEL));
+        !state.nodes().any(|node| node.spec.labels.contains_key(MANAGERS_ONLY_LABEL));
     let mut hears_builders = hears_workers;
     let mut found = Vec::new();
     for node in state.nodes() {

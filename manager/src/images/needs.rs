@@ -13,12 +13,13 @@ pub(super) fn needs<'a>(
     held: impl Iterator<Item = &'a HeldImage> + Clone,
 ) -> Needs {
     let digests: BTreeSet<_> = held.clone().flat_map(HeldImage::digests).collect();
-    let names: BTreeSet<_> = held.flat_map(|it| &it.names).map(|(name, _)| name).collect();
-    let is_held =
-        |image: &Reference| image.digest().map_or(names.contains(image), |it| digests.contains(it));
+    let names: BTreeSet<_> = held.flat_map(|image| &image.names).map(|(name, _)| name).collect();
+    let is_held = |image: &Reference| {
+        image.digest().map_or(names.contains(image), |digest| digests.contains(digest))
+    };
     let mut needs = Needs::default();
     let pinned = digests.iter().flat_map(|digest| state.images_pinned_to(digest));
-    let tagged = names.iter().filter(|it| it.digest().is_none());
+    let tagged = names.iter().filter(|name| name.digest().is_none());
     for image in pinned.chain(tagged.filter_map(|name| state.image_named(name))) {
         let service = state.service(image.service_id);
         needs.images.extend(service.map(|service| (image.name, service.spec.name.clone())));
@@ -29,10 +30,10 @@ pub(super) fn needs<'a>(
     let deploying = state.stacks().filter(|stack| stack.current.state.is_running());
     let parts = deploying.flat_map(|stack| state.parts_of(stack.current.deployment_id));
     for spec in parts.filter_map(|part| Some(&part.item.service()?.spec)) {
-        let images = spec.task.container.images().filter_map(|it| Reference::parse(it).ok());
+        let images = spec.task.container.images().filter_map(|image| Reference::parse(image).ok());
         needs.images.extend(images.filter(is_held).map(|image| (image, spec.name.clone())));
     }
-    let is_live = |id: ServiceId| state.service(id).is_some_and(|it| !it.pending_delete);
+    let is_live = |id: ServiceId| state.service(id).is_some_and(|service| !service.pending_delete);
     // Only a task has the name of a volume with placeholders.
     let tasks = state.tasks_by_node(node).filter(|task| task.slot == 0 && is_live(task.service_id));
     of_globals.extend(tasks.flat_map(|task| task.spec.named_volumes()));

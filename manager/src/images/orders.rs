@@ -25,9 +25,11 @@ pub(super) fn orders(
         return ImageDirectives::default();
     }
     let running: BTreeSet<_> =
-        task_images(state, node).filter_map(|it| it.digest().cloned()).collect();
+        task_images(state, node).filter_map(|reference| reference.digest().cloned()).collect();
     let mut orders = ImageDirectives::default();
-    for held in borrowed.into_iter().filter(|held| !held.digests().any(|it| running.contains(it))) {
+    for held in
+        borrowed.into_iter().filter(|held| !held.digests().any(|digest| running.contains(digest)))
+    {
         let needed =
             held.digests().filter_map(|digest| Some((need_of(state, digest)?.0, digest))).max();
         let (need, digest) = needed.unwrap_or((Need::Nothing, &held.pin.digest));
@@ -100,7 +102,9 @@ pub(super) fn second_copy(
     service: &Service,
 ) -> SecondCopy {
     let managers = state.nodes().filter(|node| is_manager(state, node.id)).count();
-    for image in service.spec.task.container.images().filter_map(|it| Reference::parse(it).ok()) {
+    for image in
+        service.spec.task.container.images().filter_map(|image| Reference::parse(image).ok())
+    {
         let Some(digest) = image.digest() else { continue };
         for (holder, held) in catalogue.holders(digest).filter(|(_, held)| held.home_made) {
             let machine = held.pin.platform.architecture.as_str();

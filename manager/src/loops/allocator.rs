@@ -77,7 +77,7 @@ impl AllocatorLoop {
     }
 
     fn note_ends(&mut self, node_id: NodeId, endpoints: &[Endpoint]) {
-        let leases = endpoints.iter().map(|it| (it.network_id, node_id));
+        let leases = endpoints.iter().map(|endpoint| (endpoint.network_id, node_id));
         self.leases.extend(leases);
     }
 
@@ -125,8 +125,8 @@ impl AllocatorLoop {
         for (&id, gone) in &mut self.gone {
             let since = *gone.since.get_or_insert(now);
             let attachments = state.attachments_of(id);
-            pass.actions.extend(attachments.map(|it| StoreAction::Remove {
-                key: ObjectKey::Attachment(it.container_id),
+            pass.actions.extend(attachments.map(|attachment| StoreAction::Remove {
+                key: ObjectKey::Attachment(attachment.container_id),
                 version: None,
             }));
             if confirmed < gone.version && now.saturating_sub(since) < limit {
@@ -134,7 +134,7 @@ impl AllocatorLoop {
                 continue;
             }
             settled.push(id);
-            pass.actions.extend(state.leases_of(id).map(|it| remove(it)));
+            pass.actions.extend(state.leases_of(id).map(|lease| remove(lease)));
         }
         for id in settled {
             self.gone.remove(&id);
@@ -195,7 +195,7 @@ fn remove(lease: &AddressLease) -> StoreAction {
 /// Whether the node has reported a WireGuard key but has no mesh address yet.
 fn wants_mesh(node: &Node) -> bool {
     let described = node.description.as_ref();
-    node.mesh.is_none() && described.is_some_and(|it| it.wireguard.is_some())
+    node.mesh.is_none() && described.is_some_and(|description| description.wireguard.is_some())
 }
 
 /// The network of published ports, made once the first node reports which networks its machine has already.
@@ -206,7 +206,7 @@ fn make_ingress(
 ) -> Option<Result<StoreAction, AllocationError>> {
     let described = |node: &Node| {
         let description = node.description.as_ref();
-        description.is_some_and(|it| it.wireguard.is_some())
+        description.is_some_and(|description| description.wireguard.is_some())
     };
     if cluster.spec.manual_ingress
         || state.ingress_network().is_some()
@@ -238,7 +238,7 @@ impl Reconciler for AllocatorLoop {
         self.ingress = true;
         self.nodes = state.nodes().map(|node| node.id).collect();
         let leases = state.leases();
-        self.leases = leases.map(|it| (it.network_id, it.node_id)).collect();
+        self.leases = leases.map(|lease| (lease.network_id, lease.node_id)).collect();
         let idle = self.idle.keys().map(|(network, node, _)| (*network, *node));
         self.leases.extend(idle);
         let holders = state.leases().map(|lease| lease.node_id);

@@ -54,9 +54,9 @@ impl ConditionLoop {
         let mut waits = Vec::from_iter(has_peers.then_some(MEMORY_PERIOD));
         waits.extend(findings.first().map(|_| FINDING_PERIOD));
         for &kind in ConditionKind::ALL {
-            let at = findings.iter().position(|it| it.condition.kind == kind);
+            let at = findings.iter().position(|finding| finding.condition.kind == kind);
             let found = at.map(|at| findings.swap_remove(at));
-            let stored = inputs.state.condition(kind, subject).map(|it| &**it);
+            let stored = inputs.state.condition(kind, subject).map(|condition| &**condition);
             let since = self.differences.remove(&(subject, kind)).unwrap_or(now);
             let (action, grace) = match (stored, found) {
                 (None, None) => continue,
@@ -138,7 +138,7 @@ impl Reconciler for ConditionLoop {
             };
             if standing(&change.before) != standing(&change.after) {
                 self.dirty
-                    .extend(state.tasks_by_node(id).map(|it| Subject::Service(it.service_id)));
+                    .extend(state.tasks_by_node(id).map(|task| Subject::Service(task.service_id)));
             }
         }
     }

@@ -191,14 +191,15 @@ impl Entry {
         let left = timeout.map(|timeout| timeout.saturating_sub(passed));
         left.into_iter().for_each(|left| pass.wake_after(left));
         // `docker stack rm` only removes services. Releasing the others would bring half of the stack back.
-        let is_gone = |it: &Member| it.id.is_some_and(|id| live(state, id).is_none());
+        let is_gone = |member: &Member| member.id.is_some_and(|id| live(state, id).is_none());
         let gone = deployment.members.iter().find(|member| is_gone(member));
         let stages = deployment.members.iter().enumerate().map(|(index, member)| {
             let late = (left == Some(Duration::ZERO))
                 .then(|| format!("timed out: {}", order.status(&self.stack, index, &member.stage)));
             match (&member.stage, order.progress(index)) {
                 (Stage::Waiting, _) => {
-                    let removed = gone.map(|it| format!("not deployed: {} was removed", it.name));
+                    let removed =
+                        gone.map(|member| format!("not deployed: {} was removed", member.name));
                     let why = removed.or_else(|| interference(state, member)).or(late);
                     why.map(|why| Stage::Skipped(clipped(why)))
                 }
@@ -250,7 +251,8 @@ impl Entry {
                 },
             };
             if let Some(member) = self.stack.deployment.members.get_mut(index) {
-                member.id = self.state.service_by_name(&service.spec.name).map(|it| it.id);
+                member.id =
+                    self.state.service_by_name(&service.spec.name).map(|service| service.id);
                 member.stage = stage;
             }
         }
@@ -349,7 +351,9 @@ impl Entry {
         let earlier = self.stack.earlier.iter().flat_map(|it| written(it.deployment_id));
         let mut unused: BTreeSet<_> = earlier.filter(|it| it.1).map(|it| it.0).collect();
         let services = self.state.services().filter(|service| !service.pending_delete);
-        let used = services.flat_map(|it| it.specs()).flat_map(|it| &it.task.container.secrets);
+        let used = services
+            .flat_map(|service| service.specs())
+            .flat_map(|spec| &spec.task.container.secrets);
         let declared = written(self.stack.current.deployment_id).map(|it| it.0);
         for id in used.map(|used| used.id).chain(declared) {
             unused.remove(&id);
@@ -379,7 +383,8 @@ fn interference(state: &State, member: &Member) -> Option<String> {
 
 /// Whether the service has its spec from an automatic rollback. One that a user asks for has an author.
 fn has_rolled_itself_back(service: &Service) -> bool {
-    let rolls_back = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
+    let rolls_back =
+        service.update_status.as_ref().is_some_and(|status| status.state.is_rollback());
     rolls_back && service.history.author.is_none()
 }
 

@@ -71,7 +71,7 @@ impl Forecast {
                 }
                 Some(Entity::Service(service)) => {
                     self.serving_min.entry(service.id).or_insert(u64::MAX);
-                    self.unseen.extend(self.state.tasks_by_service(service.id).map(|it| it.id));
+                    self.unseen.extend(self.state.tasks_by_service(service.id).map(|task| task.id));
                     Some(service)
                 }
                 Some(Entity::Node(_)) => {

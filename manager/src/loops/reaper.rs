@@ -115,9 +115,11 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
         .collect();
     if state.node(node_id).is_none() {
         // The data of a slot stays on record, so that its task waits for the user instead of starting without it.
-        let is_blank = |it: &&Arc<Volume>| {
-            (it.bound_slots.is_empty() && it.used_by.is_empty() && it.guests().is_empty())
-                && (it.policy == VolumePolicy::default() && !it.is_made_on_purpose())
+        let is_blank = |volume: &&Arc<Volume>| {
+            (volume.bound_slots.is_empty()
+                && volume.used_by.is_empty()
+                && volume.guests().is_empty())
+                && (volume.policy == VolumePolicy::default() && !volume.is_made_on_purpose())
         };
         let unused = state.volumes_by_node(node_id).filter(is_blank);
         pass.actions.extend(unused.map(|volume| StoreAction::Remove {

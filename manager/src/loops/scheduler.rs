@@ -110,7 +110,10 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             unplaced.push((task_id, vec![refusal]));
             continue;
         }
-        if state.node(node_id).is_some_and(|it| check_affinities(state, task, it, None).is_err()) {
+        if state
+            .node(node_id)
+            .is_some_and(|node| check_affinities(state, task, node, None).is_err())
+        {
             // The task must be near one that this same pass places, and that placement may still be taken back. So it
             // waits for the next pass, which the other task's assignment causes.
             cluster.upsert_task(task);
@@ -338,8 +341,9 @@ fn affinity_matters(change: &Change, state: &State) -> bool {
                 || (new.pending_delete && !new.spec.affinities.is_empty())
         }
         (Some(Entity::Task(old)), Some(Entity::Task(new))) => {
-            let is_followed =
-                |it: &Arc<Service>| !state.relations_to(it, AffinityKind::Near).is_empty();
+            let is_followed = |service: &Arc<Service>| {
+                !state.relations_to(service, AffinityKind::Near).is_empty()
+            };
             state.has_affinities()
                 && holds_node(new)
                 && !holds_node(old)
@@ -385,7 +389,8 @@ impl Reconciler for SchedulerLoop {
                     self.cluster.remove_volume(moved);
                 }
                 self.cluster.upsert_volume(volume);
-                self.relevant |= before.is_none_or(|it| !volume_waits::is_alike(it, volume));
+                self.relevant |=
+                    before.is_none_or(|before| !volume_waits::is_alike(before, volume));
             }
             (Some(Entity::Volume(volume)), None) => {
                 self.cluster.remove_volume(volume);

@@ -159,7 +159,7 @@ fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &Nod
     let state = context.store.view();
     let news = after.iter().filter(|(id, report)| before.get(*id) != Some(*report));
     let volumes: Vec<&Volume> =
-        news.filter_map(|(id, _)| state.volume(*id).map(|it| &**it)).collect();
+        news.filter_map(|(id, _)| state.volume(*id).map(|volume| &**volume)).collect();
     context.budgets.admit(node_id, Lane::Volumes, &volumes).is_ok()
 }
 

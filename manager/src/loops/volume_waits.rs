@@ -30,8 +30,9 @@ impl<'a> RemovedWriters<'a> {
         down_for: &BTreeMap<NodeId, Duration>,
         now: Timestamp,
     ) -> Self {
-        let timeout =
-            state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.longest_fence_timeout(now));
+        let timeout = state
+            .cluster()
+            .map_or(fence::TIMEOUT_DEFAULT, |cluster| cluster.longest_fence_timeout(now));
         let stopping =
             state.services_removed().flat_map(|service| state.tasks_by_service(service.id));
         let mut found = Self { open: BTreeMap::new(), fence_left: None };
@@ -44,12 +45,14 @@ impl<'a> RemovedWriters<'a> {
             let paths = task.spec.written_paths().filter(|_| answers);
             found.open.extend(paths.map(|path| (path, task.service_name.as_str())));
             // A volume on a silent node keeps new tasks waiting by itself, unless it is shared.
-            for volume in
-                state.volumes_of(task).filter(|it| answers || (is_fencing && it.is_shared()))
+            for volume in state
+                .volumes_of(task)
+                .filter(|volume| answers || (is_fencing && volume.is_shared()))
             {
                 found.open.insert(&volume.name, &task.service_name);
                 if !answers {
-                    found.fence_left = Some(found.fence_left.map_or(left, |it| it.min(left)));
+                    found.fence_left =
+                        Some(found.fence_left.map_or(left, |fence_left| fence_left.min(left)));
                 }
             }
         }
@@ -82,17 +85,18 @@ pub(super) fn before_placement(
     task: &Task,
 ) -> Option<Refusal> {
     let bound = state.volumes_bound_to(slot_of(task));
-    let closed = bound.filter(|it| task.spec.mount_of(&it.name).is_some()).find_map(|volume| {
-        if volume.is_closed() {
-            return Some(kept_closed(state, volume));
-        }
-        // The advice for a lost node would be a restore, which hides the newer data.
-        let warning = state
-            .ready_node(volume.node_id)
-            .is_none()
-            .then(|| stamps::warning(state, volume))??;
-        Some(refusal(warning.reason, warning.fix))
-    });
+    let closed =
+        bound.filter(|volume| task.spec.mount_of(&volume.name).is_some()).find_map(|volume| {
+            if volume.is_closed() {
+                return Some(kept_closed(state, volume));
+            }
+            // The advice for a lost node would be a restore, which hides the newer data.
+            let warning = state
+                .ready_node(volume.node_id)
+                .is_none()
+                .then(|| stamps::warning(state, volume))??;
+            Some(refusal(warning.reason, warning.fix))
+        });
     closed.or_else(|| second_writer(state, task)).or_else(|| removed.refusal(state, task))
 }
 
@@ -104,8 +108,8 @@ pub(super) fn on_node(
     node_id: NodeId,
 ) -> Option<Refusal> {
     task.spec.named_volumes().find_map(|name| {
-        let new = prepared.iter().find(|it| it.node_id == node_id && it.name == name);
-        let volume = new.or_else(|| state.mount_obstacle(node_id, name).map(|it| &**it))?;
+        let new = prepared.iter().find(|volume| volume.node_id == node_id && volume.name == name);
+        let volume = new.or_else(|| state.mount_obstacle(node_id, name).map(|volume| &**volume))?;
         if volume.node_id == node_id {
             return Some(kept_closed(state, volume));
         }
@@ -137,9 +141,10 @@ pub(super) fn beside_one_writer(
 
 fn kept_closed(state: &State, volume: &Volume) -> Refusal {
     let name = &volume.name;
-    let holder = state.node(volume.node_id).map(|it| &**it);
+    let holder = state.node(volume.node_id).map(|node| &**node);
     let way_out = || {
-        let is_ambiguous = state.volumes().any(|it| it.name == *name && it.id != volume.id);
+        let is_ambiguous =
+            state.volumes().any(|other| other.name == *name && other.id != volume.id);
         shoal_scheduler::way_out(volume, holder, is_ambiguous)
     };
     let Some(operation) = &volume.status.operation else {
@@ -152,14 +157,15 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
                 "wait".to_owned(),
             );
         }
-        let error = volume.status.last_operation.as_ref().and_then(|it| it.error.as_deref());
+        let error =
+            volume.status.last_operation.as_ref().and_then(|operation| operation.error.as_deref());
         let reason = format!(
             "volume `{name}` has no data: {}",
             error.unwrap_or("it was never put in place")
         );
         return refusal(reason, way_out());
     };
-    let is_stuck = volume.status.problem.is_some() || holder.is_none_or(|it| it.is_down());
+    let is_stuck = volume.status.problem.is_some() || holder.is_none_or(|holder| holder.is_down());
     let kind = operation_name(volume, operation);
     let node = state.node_name(operation.target);
     if operation.step == Step::Activating && is_stuck {
@@ -184,9 +190,14 @@ fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     let (old, volume) = state.tasks_beside(task).filter(may_write).find_map(|old| {
         let has_one_writer = |name: &str| {
             let target = old.spec.mount_of(name).map(|it| &it.target);
-            service.spec.one_writer_mounts().any(|it| Some(&it.target) == target)
+            service.spec.one_writer_mounts().any(|mount| Some(&mount.target) == target)
         };
-        Some((old, state.volumes_of(old).find(|it| !it.is_shared() || has_one_writer(&it.name))?))
+        Some((
+            old,
+            state
+                .volumes_of(old)
+                .find(|volume| !volume.is_shared() || has_one_writer(&volume.name))?,
+        ))
     })?;
     if task.spec.named_volumes().any(|name| state.home_of(slot_of(task), name) == old.node_id) {
         return None;
@@ -213,16 +224,19 @@ pub(super) fn to_prepare(
     let mut prepared: Vec<Volume> = Vec::new();
     let placed = placements.iter().filter_map(|(task_id, node_id)| {
         let task = state.task(*task_id)?;
-        let service = state.service(task.service_id).filter(|it| !it.spec.volumes.is_empty())?;
+        let service =
+            state.service(task.service_id).filter(|service| !service.spec.volumes.is_empty())?;
         Some((service, task, state.node(*node_id)?))
     });
     for (service, task, node) in placed {
-        let needs_image =
-            node.description.as_ref().is_some_and(|it| it.volumes.btrfs == BtrfsSupport::Image);
+        let needs_image = node
+            .description
+            .as_ref()
+            .is_some_and(|description| description.volumes.btrfs == BtrfsSupport::Image);
         for name in task.spec.named_volumes().filter(|_| needs_image) {
             let is_taken = state.volume_by_name(node.id, name).is_some()
                 || state.name_rival(node.id, name).is_some()
-                || prepared.iter().any(|it| it.node_id == node.id && it.name == name);
+                || prepared.iter().any(|volume| volume.node_id == node.id && volume.name == name);
             let declared = declaration(&service.spec.volumes, service, task, name);
             let Some(declared) = declared.filter(|it| it.needs_snapshots() && !is_taken) else {
                 continue;
@@ -245,10 +259,13 @@ pub(super) fn to_prepare(
 
 /// Whether two versions of a volume give the same placements and the same refusals. Most changes are new sizes and ages.
 pub(super) fn is_alike(one: &Volume, other: &Volume) -> bool {
-    let seen = |it: &Volume| {
-        let flags =
-            [it.is_closed(), it.whole_copies().next().is_some(), it.policy.backup.is_some()];
-        (it.node_id, it.epoch, flags, it.policy.one_writer, it.declared.one_writer)
+    let seen = |volume: &Volume| {
+        let flags = [
+            volume.is_closed(),
+            volume.whole_copies().next().is_some(),
+            volume.policy.backup.is_some(),
+        ];
+        (volume.node_id, volume.epoch, flags, volume.policy.one_writer, volume.declared.one_writer)
     };
     seen(one) == seen(other)
         && (&one.bound_slots, &one.used_by) == (&other.bound_slots, &other.used_by)

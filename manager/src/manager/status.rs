@@ -30,7 +30,11 @@ impl ManagerHandle {
         Box::pin(async move {
             let stored = async {
                 while let Some(WatchItem::Changes(batch)) = changes.next().await {
-                    if batch.changes.iter().any(|it| matches!(it.key, ObjectKey::Condition(..))) {
+                    if batch
+                        .changes
+                        .iter()
+                        .any(|change| matches!(change.key, ObjectKey::Condition(..)))
+                    {
                         return;
                     }
                 }

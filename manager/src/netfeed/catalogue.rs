@@ -205,7 +205,7 @@ impl Catalogue {
                 let is_labelled = self.has_proxy(node.id)
                     || state
                         .node(node.id)
-                        .is_some_and(|it| it.spec.labels.contains_key(FULL_MESH_LABEL));
+                        .is_some_and(|node| node.spec.labels.contains_key(FULL_MESH_LABEL));
                 networks
                     .map(|id| Topic::Network(*id))
                     .chain([Topic::Node(node.id), Topic::Entrances])
@@ -319,7 +319,7 @@ impl Catalogue {
                 differences.followers.insert(node);
             }
             NetKey::Routed(_) | NetKey::Routes(_) => {
-                let before = before.map(|it| &*it.record);
+                let before = before.map(|published| &*published.record);
                 let after = after.map(|it| it.0);
                 if self.targets.replace(state, before, after, dirty) {
                     differences.followers.extend(&self.proxies);

@@ -24,7 +24,7 @@ pub fn is_ingress_node(node: &Node) -> bool {
 }
 
 pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
-    let settings = state.cluster().map(|it| it.spec.proxy.clone()).unwrap_or_default();
+    let settings = state.cluster().map(|cluster| cluster.spec.proxy.clone()).unwrap_or_default();
     is_ingress_node(node).then_some(NetProxy { id: node.id, settings })
 }
 
@@ -45,7 +45,7 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
     let mut lines = std::mem::take(&mut options.users);
     let demands_login = spec.basic_auth.is_some() || !lines.is_empty();
     let secret = state.route_secret(spec);
-    lines.extend(secret.map(|it| String::from_utf8_lossy(&it.newest.data.0).into_owned()));
+    lines.extend(secret.map(|secret| String::from_utf8_lossy(&secret.newest.data.0).into_owned()));
     ProxyRoute {
         service_id: service.id,
         service_name: service.spec.name.clone(),
@@ -125,7 +125,7 @@ impl Targets {
                 state.routes_of(id).next().is_some()
                     || state
                         .service(id)
-                        .is_some_and(|it| self.asked_as(&it.spec.name).next().is_some())
+                        .is_some_and(|service| self.asked_as(&service.spec.name).next().is_some())
             }
             _ => true,
         }
@@ -228,7 +228,9 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
         }
         Entity::Secret(secret) => {
             let uses = |it: &Route<'_>| it.spec.basic_auth.as_ref() == Some(&secret.spec.name);
-            dirty.extend(state.own_routes().filter(uses).map(|it| NetKey::Routes(it.service.id)));
+            dirty.extend(
+                state.own_routes().filter(uses).map(|route| NetKey::Routes(route.service.id)),
+            );
         }
         _ => {}
     }

@@ -100,7 +100,9 @@ fn daemon(node: &Node) -> Option<NetDaemon> {
     let ports = listening.map(|addr| addr.port()).chain(wireguard);
     let all = ports.flat_map(|port| machine_addrs.iter().map(move |ip| SocketAddr::new(*ip, port)));
     let seen = node.status.addr.parse::<IpAddr>().ok();
-    let is_proved = |it: &SocketAddr| Some(it.ip()) == seen && it.port() >= GUARDED_PORT_MIN;
+    let is_proved = |socket_addr: &SocketAddr| {
+        Some(socket_addr.ip()) == seen && socket_addr.port() >= GUARDED_PORT_MIN
+    };
     let sockets = all.filter(|it| role_now(node) == NodeRole::Manager || is_proved(it)).collect();
     Some(NetDaemon { id: node.id, machine_addrs, sockets })
 }
@@ -137,7 +139,8 @@ fn service(service: &Service) -> Option<NetService> {
 }
 
 fn routed(state: &State, service: &Service) -> Option<NetRouted> {
-    let tasks = || state.tasks_by_service(service.id).filter(|it| !it.status.state.is_terminal());
+    let tasks =
+        || state.tasks_by_service(service.id).filter(|task| !task.status.state.is_terminal());
     let canaries = tasks().filter(|task| service.is_canary(task) && in_rotation(state, task));
     (!service.pending_delete).then(|| NetRouted {
         id: service.id,
@@ -157,7 +160,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         return None;
     }
     // Only a proxy can give a canary its share, so no address or name of the service leads to it.
-    let is_stable = state.service(task.service_id).is_none_or(|it| !it.is_canary(task));
+    let is_stable = state.service(task.service_id).is_none_or(|service| !service.is_canary(task));
     Some(NetEndpoint {
         id: EndpointId::Task(task.id),
         node_id,

@@ -52,7 +52,9 @@ impl NodeTraffic {
     /// A node looks once in each period and reports only changes, so silence means that no request came.
     fn recent(&self, key: &RouteKey, requests: u64, now: Instant) -> u64 {
         let earlier = self.earlier.as_ref().filter(|_| now < self.at + 2 * REPORT_PERIOD);
-        earlier.map_or(0, |it| requests.saturating_sub(it.get(key).map_or(0, |it| it.requests)))
+        earlier.map_or(0, |earlier| {
+            requests.saturating_sub(earlier.get(key).map_or(0, |it| it.requests))
+        })
     }
 }
 

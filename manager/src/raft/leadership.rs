@@ -129,8 +129,9 @@ impl Watcher {
             drop(metrics.wait_until(has_moved).await);
             sleep(LOOK_EVERY).await;
         };
-        let rest =
-            lease_left.filter(|left| !left.is_zero()).map_or(REST_MAX, |it| it.min(REST_MAX));
+        let rest = lease_left
+            .filter(|left| !left.is_zero())
+            .map_or(REST_MAX, |lease_left| lease_left.min(REST_MAX));
         drop(timeout(rest, grown).await);
     }
 

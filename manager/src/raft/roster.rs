@@ -88,7 +88,8 @@ impl Roster {
         let witnesses = self.witnesses(&outside);
         // The word of a manager ends with its membership, however far ahead it has claimed to be.
         outside.heard.take_if(|heard| {
-            Some(heard.last) <= reached || witnesses.iter().all(|it| it.node_id != heard.from)
+            Some(heard.last) <= reached
+                || witnesses.iter().all(|witness| witness.node_id != heard.from)
         });
         let trusted = match &outside.heard {
             Some(heard) => heard.members.clone(),

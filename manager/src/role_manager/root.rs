@@ -15,7 +15,9 @@ pub(super) fn due(state: &State) -> Option<&Cluster> {
     }
     let trust = Some(cluster.trust());
     let mut descriptions = state.nodes().map(|node| node.description.as_ref());
-    descriptions.all(|it| it.is_some_and(|it| it.trust == trust)).then_some(cluster)
+    descriptions
+        .all(|description| description.is_some_and(|description| description.trust == trust))
+        .then_some(cluster)
 }
 
 /// Returns the cluster after the next step of its root rotation.

@@ -22,9 +22,11 @@ pub(crate) fn status(
     }
     let refuse =
         |why: &str| Failure::precondition(format!("service `{name}` can't have a canary: {why}"));
-    let unfinished =
-        stored.update_status.as_ref().filter(|it| it.state.is_moving() || it.state.is_paused());
-    if unfinished.is_some_and(|it| it.canary.is_none()) {
+    let unfinished = stored
+        .update_status
+        .as_ref()
+        .filter(|status| status.state.is_moving() || status.state.is_paused());
+    if unfinished.is_some_and(|status| status.canary.is_none()) {
         return Err(refuse(&format!(
             "its last update is unfinished: wait for it, or use `shoal svc rollout abort {name}`"
         )));
@@ -43,14 +45,15 @@ pub(crate) fn status(
             "a route counts for both versions at once: change it in an update of its own",
         ));
     }
-    let stable_version = stored.canary().map_or(stored.spec_version, |it| it.stable_version);
+    let stable_version =
+        stored.canary().map_or(stored.spec_version, |canary| canary.stable_version);
     let kept = unfinished.filter(|_| stored.spec.task == spec.task);
     Ok(UpdateStatus {
         state: UpdateState::Paused,
         message: format!("a canary gets {percent}% of the requests"),
         held: true,
         canary: Some(Canary { percent, stable_version }),
-        ..UpdateStatus::updating(kept.map_or(now, |it| it.started_at))
+        ..UpdateStatus::updating(kept.map_or(now, |status| status.started_at))
     })
 }
 

@@ -71,7 +71,8 @@ impl<'a> Crashes<'a> {
     /// Whether the task is started again and again, and crashes each time.
     pub(crate) fn is_looping(&self, task: &Task) -> bool {
         let series = self.by_place.get(&key(task));
-        let Some([first, .., last]) = series.and_then(|it| it.crashes.last_chunk::<LOOP_CRASHES>())
+        let Some([first, .., last]) =
+            series.and_then(|series| series.crashes.last_chunk::<LOOP_CRASHES>())
         else {
             return false;
         };

@@ -38,13 +38,15 @@ pub(crate) fn container_of(
     service: &Service,
     task: &Task,
 ) -> Result<Option<ContainerSpec>, TooLarge> {
-    template::remade(service, task, task.node_id.and_then(|id| state.node(id)).map(|it| &**it))
+    template::remade(service, task, task.node_id.and_then(|id| state.node(id)).map(|node| &**node))
 }
 
 /// The most tasks that a service wants at a time.
 pub(crate) fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
     match spec.mode {
-        ServiceMode::Replicated { replicas } => spec.autoscale.map_or(replicas, |it| it.max),
+        ServiceMode::Replicated { replicas } => {
+            spec.autoscale.map_or(replicas, |autoscale| autoscale.max)
+        }
         ServiceMode::Global => state.nodes().count() as u64,
     }
 }

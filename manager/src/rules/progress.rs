@@ -33,9 +33,8 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
     }
     let aim = if is_job { TaskState::Complete } else { TaskState::Running };
     let desired = match service.spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            replicas.saturating_add(service.canary().map_or(0, |it| it.task_count(replicas)))
-        }
+        ServiceMode::Replicated { replicas } => replicas
+            .saturating_add(service.canary().map_or(0, |canary| canary.task_count(replicas))),
         ServiceMode::Global => wanted.len() as u64,
     };
     let update = service.update_status.as_ref();
@@ -118,8 +117,9 @@ pub(crate) fn versions(
 /// whole monitor window. It is started again all the same, but nobody should wait for it.
 fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     service.canary()?;
-    let own =
-        || state.tasks_by_service(service.id).filter(|it| it.spec_version == service.spec_version);
+    let own = || {
+        state.tasks_by_service(service.id).filter(|task| task.spec_version == service.spec_version)
+    };
     let window = Duration::from_nanos(service.window_ns());
     let has_lasted =
         |task: &Task| in_rotation(state, task) && now.since(task.meta.updated_at) >= window;
@@ -154,14 +154,16 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     let is_standby = |task: &Task| task.desired == TaskState::Ready;
     // The next run of a global job has no task on a node until the last run has stopped there.
     let blocks_run = |task: &Task| {
-        let is_node_up = task.node_id.and_then(|id| state.node(id)).is_some_and(|it| !it.is_down());
+        let is_node_up =
+            task.node_id.and_then(|id| state.node(id)).is_some_and(|node| !node.is_down());
         task.of_job && task.spec_version < service.spec_version && holds_node(task) && is_node_up
     };
     let mut tasks = state.tasks_by_service(service.id);
     if tasks.any(|task| is_standby(task) || blocks_run(task)) || !is_at_rest(state, service, now) {
         return Phase::Converging;
     }
-    let lost: Vec<_> = wanted.iter().filter(|it| it.status.state > TaskState::Complete).collect();
+    let lost: Vec<_> =
+        wanted.iter().filter(|task| task.status.state > TaskState::Complete).collect();
     if let Some(first) = lost.first() {
         let lost = lost.len();
         let all = wanted.len();
@@ -200,14 +202,14 @@ fn last_failure(state: &State, service: &Service) -> Option<TaskFailure> {
     let (at, task, container_id, error) = failures.max_by_key(|failure| failure.0)?;
     // An unfinished update may have written the service again since the user's change.
     let update = service.update_status.as_ref();
-    let unfinished = update.filter(|it| it.state.is_moving() || it.state.is_paused());
+    let unfinished = update.filter(|update| update.state.is_moving() || update.state.is_paused());
     Some(TaskFailure {
         task_id: task.id,
         container_id,
         name: task.name(),
         error: error.clone(),
         at,
-        is_recent: at >= unfinished.map_or(service.meta.updated_at, |it| it.started_at),
+        is_recent: at >= unfinished.map_or(service.meta.updated_at, |update| update.started_at),
         tty: task.spec.container.tty,
     })
 }

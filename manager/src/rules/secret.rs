@@ -120,7 +120,7 @@ fn trim_histories(services: &mut [Service], secret: &Secret) {
     let taken = codec::encode(secret).map_or(0, |bytes| bytes.len());
     let room = UPDATE_BYTES_MAX.saturating_sub(taken);
     while !codec::encode(&*services).is_ok_and(|bytes| bytes.len() <= room) {
-        if services.iter_mut().filter_map(|it| it.history.forget_oldest()).count() == 0 {
+        if services.iter_mut().filter_map(|service| service.history.forget_oldest()).count() == 0 {
             break;
         }
     }
@@ -128,8 +128,9 @@ fn trim_histories(services: &mut [Service], secret: &Secret) {
 
 /// The revisions that a wanted task, a service or its rollback gets once `updated` is in the store.
 fn needed_revisions(state: &State, secret: &Secret, updated: &[Service]) -> BTreeSet<u64> {
-    let services =
-        state.services().map(|old| updated.iter().find(|it| it.id == old.id).unwrap_or(old));
+    let services = state
+        .services()
+        .map(|old| updated.iter().find(|service| service.id == old.id).unwrap_or(old));
     let of_services = services.flat_map(Service::specs).map(|spec| &spec.task);
     let of_tasks = state.tasks().filter(|it| it.desired <= TaskState::Running).map(|it| &*it.spec);
     let pins = of_services.chain(of_tasks).filter_map(|spec| spec.revision_of(secret.id));

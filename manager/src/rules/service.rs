@@ -161,7 +161,7 @@ pub(crate) fn pinned(
         }
         // The request may have come through a machine without tzdata, so the stored rules of the time zone are kept.
         if let Some((new, old)) =
-            spec.schedule.as_mut().zip(before.and_then(|it| it.schedule.as_ref()))
+            spec.schedule.as_mut().zip(before.and_then(|spec| spec.schedule.as_ref()))
             && new.zone.name == old.zone.name
             && !new.zone.is_known()
         {
@@ -169,7 +169,7 @@ pub(crate) fn pinned(
         }
         for used in &mut spec.task.container.secrets {
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
-            used.revision = kept.and_then(|it| it.task.revision_of(used.id)).unwrap_or(newest);
+            used.revision = kept.and_then(|kept| kept.task.revision_of(used.id)).unwrap_or(newest);
         }
         // Clients differ in the empty objects that they send. That alone does not make a new version.
         if let Some(old) = before
@@ -210,8 +210,9 @@ fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
         ));
     }
     for local in &spec.task.local_networks {
-        let stored =
-            state.network(local.network_id).map(|it| (&it.spec.name, it.spec.local.as_ref()));
+        let stored = state
+            .network(local.network_id)
+            .map(|network| (&network.spec.name, network.spec.local.as_ref()));
         if stored != Some((&local.name, Some(&local.definition))) {
             return Err(Failure::not_found("network", &local.name));
         }
@@ -315,8 +316,8 @@ fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 pub(crate) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
     let replaces_tasks = spec.schedule.is_none() && replaces_tasks(&stored.spec, &spec);
     let mut service = stored.clone();
-    let [old_times, new_times] =
-        [&stored.spec, &spec].map(|it| it.schedule.as_ref().map(|it| (&it.times, &it.zone.name)));
+    let [old_times, new_times] = [&stored.spec, &spec]
+        .map(|it| it.schedule.as_ref().map(|schedule| (&schedule.times, &schedule.zone.name)));
     if old_times != new_times {
         // The past times of a new schedule were not missed.
         service.runs.handled_until = service.runs.handled_until.max(now);

@@ -37,7 +37,8 @@ pub(crate) fn of_tasks<'a>(
     let is_live =
         |task: &Task| task.desired <= TaskState::Running && !task.status.state.is_terminal();
     for task in tasks.filter(|task| !task.spec.container.secrets.is_empty() && is_live(task)) {
-        let mut secrets = task.spec.container.secrets.iter().filter_map(|it| state.secret(it.id));
+        let mut secrets =
+            task.spec.container.secrets.iter().filter_map(|secret| state.secret(secret.id));
         let alone = secrets.any(|secret| secret.spec.templated).then_some(task.id);
         let group = groups.entry((task.service_id, task.spec_version, alone));
         let spent = templated_bytes.entry(task.service_id).or_default();

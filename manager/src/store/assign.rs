@@ -40,7 +40,7 @@ impl Transaction<'_> {
         check_endpoints(self.state, &task, node_id, endpoints)
             .map_err(|err| misfit(err.to_string()))?;
         let node = self.state.node(node_id);
-        match node.map_or(Ok(None), |it| template::for_node(&task.spec.container, it)) {
+        match node.map_or(Ok(None), |node| template::for_node(&task.spec.container, node)) {
             Ok(None) => {}
             Ok(Some(container)) => {
                 task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
@@ -55,7 +55,7 @@ impl Transaction<'_> {
             }
         }
         task.named_resources =
-            node.map(|it| named_resources(self.state, &task, it)).unwrap_or_default();
+            node.map(|node| named_resources(self.state, &task, node)).unwrap_or_default();
         // Only the node tells whether a plugin's volume is shared.
         if let Some((node, service)) = node.zip(self.state.service(task.service_id))
             && service.spec.on_partition_with(node.volume_plugins()) == OnPartition::Stop
@@ -100,7 +100,11 @@ impl Transaction<'_> {
                 // A node can make a shared volume again from a mount that describes it. A bare name would give an empty one.
                 Some(volume) if volume.is_shared() => {
                     let mount = task.spec.mount_of(name);
-                    (volume.id, !mount.is_some_and(|it| it.plugin().is_some() || it.is_shared(&[])))
+                    (
+                        volume.id,
+                        !mount
+                            .is_some_and(|mount| mount.plugin().is_some() || mount.is_shared(&[])),
+                    )
                 }
                 Some(volume) => (volume.id, volume.materialized),
                 None => (self.make_volume(task, node_id, name, new_volumes)?, false),

@@ -60,8 +60,11 @@ pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Ta
 
 /// The node of the newest task that was assigned in the place of `task` before it.
 pub(crate) fn last_node(state: &State, task: &Task) -> Option<NodeId> {
-    let assigned = state.tasks_beside(task).filter(|it| it.status.state >= TaskState::Assigned);
-    assigned.filter_map(|it| Some((it.meta.created_at, it.id, it.node_id?))).max().map(|it| it.2)
+    let assigned = state.tasks_beside(task).filter(|task| task.status.state >= TaskState::Assigned);
+    assigned
+        .filter_map(|task| Some((task.meta.created_at, task.id, task.node_id?)))
+        .max()
+        .map(|it| it.2)
 }
 
 /// Checks that the node can take the task, now or once `without`, a task on that node, has stopped.
@@ -104,15 +107,16 @@ pub(crate) fn check_affinities(
         return Ok(());
     }
     let slot = slot_of(task);
-    let mut volumes = task.spec.named_volumes().filter_map(|it| state.volume_by_name(node.id, it));
-    if volumes.any(|it| {
-        it.bound_slots.contains(&slot)
-            || claimed([&**it].into_iter(), slot, &task.service_name).is_some()
+    let mut volumes =
+        task.spec.named_volumes().filter_map(|volume| state.volume_by_name(node.id, volume));
+    if volumes.any(|volume| {
+        volume.bound_slots.contains(&slot)
+            || claimed([&**volume].into_iter(), slot, &task.service_name).is_some()
     }) {
         return Ok(());
     }
     let without = without.or_else(|| predecessor(state, task));
-    let relations = state.service(task.service_id).map(|it| state.relations(it));
+    let relations = state.service(task.service_id).map(|service| state.relations(service));
     let mut rules = relations.iter().flatten().filter(|it| it.is_rule());
     rules.try_for_each(|rule| check_relation(state, rule, node, without))
 }
@@ -135,12 +139,12 @@ fn has_task(
     node: &Node,
     counts: impl Fn(&Task) -> bool,
 ) -> bool {
-    let counts = |it: &Task| it.service_id == service_id && stays(it) && counts(it);
+    let counts = |task: &Task| task.service_id == service_id && stays(task) && counts(task);
     match relation.place_of(node) {
-        Place::Node(id) => state.tasks_by_node(id).any(|it| counts(it)),
+        Place::Node(id) => state.tasks_by_node(id).any(|task| counts(task)),
         place @ Place::Label(_) => {
-            let tasks = state.tasks_by_service(service_id).filter(|it| counts(it));
-            let mut nodes = tasks.filter_map(|it| state.node(it.node_id?));
+            let tasks = state.tasks_by_service(service_id).filter(|task| counts(task));
+            let mut nodes = tasks.filter_map(|task| state.node(task.node_id?));
             nodes.any(|node| Relation::counts(node) && relation.place_of(node) == place)
         }
     }
@@ -258,8 +262,8 @@ fn check_ports(
             .filter(|&id| without.is_none_or(|gone| gone.id != id));
         // A port that the node picked is only in the status of its task.
         let has_picked = |other: &&Task| {
-            let mut ports = other.status.ports.iter().filter(|it| it.mode == PublishMode::Host);
-            ports.any(|it| (it.protocol, it.published) == (protocol, port))
+            let mut ports = other.status.ports.iter().filter(|port| port.mode == PublishMode::Host);
+            ports.any(|other| (other.protocol, other.published) == (protocol, port))
         };
         let picked = || holders(state, node_id, without).find(has_picked).map(|other| other.id);
         if let Some(holder) = declared.or_else(picked) {

@@ -31,8 +31,10 @@ pub(crate) fn name_holder<'a>(
     now: Timestamp,
 ) -> Option<&'a Node> {
     // Constraints ignore case.
-    let is_called = |it: &Node| {
-        it.description.as_ref().is_some_and(|it| it.hostname.eq_ignore_ascii_case(name))
+    let is_called = |node: &Node| {
+        node.description
+            .as_ref()
+            .is_some_and(|description| description.hostname.eq_ignore_ascii_case(name))
     };
     if name.is_empty() || is_called(node) {
         return None;
@@ -54,8 +56,8 @@ pub(crate) fn name_holder<'a>(
 ///
 /// A node keeps the key that it has in use. It also keeps its next key, unless another node has that in use.
 pub(crate) fn key_holder<'a>(state: &'a State, node: &Node, key: [u8; 32]) -> Option<&'a Node> {
-    let uses = |it: &Node| wireguard(it).is_some_and(|keys| keys.public_key == key);
-    let will_use = |it: &Node| wireguard(it).is_some_and(|keys| keys.next_key == Some(key));
+    let uses = |node: &Node| wireguard(node).is_some_and(|keys| keys.public_key == key);
+    let will_use = |node: &Node| wireguard(node).is_some_and(|keys| keys.next_key == Some(key));
     if uses(node) {
         return None;
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 fn is_levelled(service: &Service) -> bool {
     service.spec.auto_rebalance
         || service.rebalance.requested_at.is_some()
-        || service.spec.affinities.iter().any(|it| !it.is_preference)
+        || service.spec.affinities.iter().any(|affinity| !affinity.is_preference)
 }
 
 /// Indexes a service that is not being removed.
@@ -64,11 +64,13 @@ impl State {
         let others = self.indexes.affinities.range(range).filter_map(|(_, id)| self.service(*id));
         let relations = others.filter(|other| other.id != service.id).flat_map(|other| {
             let all = other.spec.affinities.iter();
-            all.filter(move |it| it.kind == kind && it.service == *name).map(move |it| Relation {
-                affinity: it.clone(),
-                declared_by: Some(other.spec.name.clone()),
-                other: Some(other.id),
-            })
+            all.filter(move |affinity| affinity.kind == kind && affinity.service == *name).map(
+                move |affinity| Relation {
+                    affinity: affinity.clone(),
+                    declared_by: Some(other.spec.name.clone()),
+                    other: Some(other.id),
+                },
+            )
         });
         relations.collect()
     }

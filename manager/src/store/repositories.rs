@@ -53,7 +53,7 @@ impl State {
         repository: &Repository,
     ) -> Result<Credentials, RepositoryError> {
         let credentials = self.credentials_of(repository)?;
-        match self.cluster().and_then(|it| it.backup_policy.as_ref()) {
+        match self.cluster().and_then(|cluster| cluster.backup_policy.as_ref()) {
             Some(policy) => self.keep_apart(&policy.repository, repository).map(|()| credentials),
             None => Ok(credentials),
         }
@@ -79,14 +79,14 @@ impl State {
     /// Whether the cluster's state may go to `own`.
     pub(crate) fn check_cluster_repository(&self, own: &Repository) -> Result<(), RepositoryError> {
         self.credentials_of(own)?;
-        let declared = self.services().flat_map(|it| it.spec.volumes.values());
+        let declared = self.services().flat_map(|service| service.spec.volumes.values());
         let policies = self.volumes().map(|it| &it.policy).chain(declared);
         let restored =
-            self.volumes().filter_map(|it| match &it.status.operation.as_ref()?.source {
+            self.volumes().filter_map(|volume| match &volume.status.operation.as_ref()?.source {
                 Source::Backup { repository, .. } => Some(repository),
                 Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
             });
-        let written = policies.filter_map(|it| Some(&it.backup.as_ref()?.repository));
+        let written = policies.filter_map(|policy| Some(&policy.backup.as_ref()?.repository));
         written.chain(restored).try_for_each(|other| self.keep_apart(own, other))
     }
 
@@ -94,8 +94,9 @@ impl State {
         if is_same_place(&cluster.location, &volume.location) {
             return Err(RepositoryError::SameLocation { location: volume.location.clone() });
         }
-        let password =
-            |it: &Repository| self.credentials_in(&it.secret).ok()?.variables.0.remove(PASSWORD);
+        let password = |repository: &Repository| {
+            self.credentials_in(&repository.secret).ok()?.variables.0.remove(PASSWORD)
+        };
         if cluster.secret == volume.secret
             || password(cluster).is_some_and(|it| Some(it) == password(volume))
         {

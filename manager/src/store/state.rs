@@ -136,7 +136,8 @@ impl State {
 
     /// The times by which nodes are judged now.
     pub fn heartbeats(&self) -> Heartbeats {
-        self.cluster().map_or_else(|| ClusterSpec::default().heartbeats(1), |it| it.heartbeats())
+        self.cluster()
+            .map_or_else(|| ClusterSpec::default().heartbeats(1), |cluster| cluster.heartbeats())
     }
 
     /// The nodes for which [`Node::is_down`] holds, by id.

@@ -53,12 +53,12 @@ impl State {
     /// What the service asks for the task on its node, apart from the failover of volumes.
     pub(crate) fn own_on_partition(&self, service: &Service, task: &Task) -> OnPartition {
         let node = task.node_id.and_then(|id| self.node(id));
-        service.spec.on_partition_with(node.map_or(&[][..], |it| it.volume_plugins()))
+        service.spec.on_partition_with(node.map_or(&[][..], |node| node.volume_plugins()))
     }
 
     /// The node, if the leader hears from it.
     pub(crate) fn ready_node(&self, id: NodeId) -> Option<&Node> {
-        self.node(id).map(|it| &**it).filter(|node| node.status.state == NodeState::Ready)
+        self.node(id).map(|node| &**node).filter(|node| node.status.state == NodeState::Ready)
     }
 
     /// The nodes that have data which no record accounts for, or owe their report about it.
@@ -81,8 +81,12 @@ impl State {
     /// former data aside yet. A new volume of that name would be overwritten, or would mount that old data.
     pub(crate) fn name_rival(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
         self.volumes_visiting(node).filter(|volume| volume.name == name).find(|volume| {
-            volume.status.operation.as_ref().is_some_and(|it| it.target == node)
-                || volume.status.former.iter().any(|it| it.node_id == node && it.aside_as.is_none())
+            volume.status.operation.as_ref().is_some_and(|operation| operation.target == node)
+                || volume
+                    .status
+                    .former
+                    .iter()
+                    .any(|former| former.node_id == node && former.aside_as.is_none())
         })
     }
 
@@ -96,8 +100,8 @@ impl State {
 
     /// A node of the cluster that still has data of an earlier epoch under the volume's name.
     pub(crate) fn unsettled_node(&self, volume: &Volume) -> Option<NodeId> {
-        let unsettled = volume.status.former.iter().filter(|it| it.aside_as.is_none());
-        unsettled.map(|it| it.node_id).find(|id| self.node(*id).is_some())
+        let unsettled = volume.status.former.iter().filter(|former| former.aside_as.is_none());
+        unsettled.map(|former| former.node_id).find(|id| self.node(*id).is_some())
     }
 
     /// Gives the volume another holder, past every rule. This is only for a forecast's copy of the store, where no node
@@ -109,7 +113,8 @@ impl State {
 
     /// Why the managers can't forget the volume now.
     pub(crate) fn volume_removal_obstacle(&self, volume: &Volume) -> Option<&'static str> {
-        let target = volume.status.operation.as_ref().and_then(|it| self.node(it.target));
+        let target =
+            volume.status.operation.as_ref().and_then(|operation| self.node(operation.target));
         let user = self.volume_user(volume).map(|_| "a task uses the volume");
         user.or(target.map(|_| "an operation on its data is under way"))
             .or(self.unsettled_node(volume).map(|_| "a node has not set its old data aside"))
@@ -117,21 +122,25 @@ impl State {
 
     /// What needs the secret to open a repository, in words for the user.
     pub(crate) fn backup_secret_user(&self, secret: &Secret) -> Option<String> {
-        let opens = |it: &Repository| {
-            secret.spec.kind == SecretKind::Secret && it.secret == secret.spec.name
+        let opens = |repository: &Repository| {
+            secret.spec.kind == SecretKind::Secret && repository.secret == secret.spec.name
         };
-        let in_policy =
-            |it: &VolumePolicy| it.backup.as_ref().is_some_and(|it| opens(&it.repository));
-        let in_restore = |it: &Volume| {
-            let source = it.status.operation.as_ref().map(|it| &it.source);
+        let in_policy = |policy: &VolumePolicy| {
+            policy.backup.as_ref().is_some_and(|backup| opens(&backup.repository))
+        };
+        let in_restore = |volume: &Volume| {
+            let source = volume.status.operation.as_ref().map(|operation| &operation.source);
             matches!(source, Some(Source::Backup { repository, .. }) if opens(repository))
         };
-        if let Some(volume) = self.volumes().find(|it| in_policy(&it.policy) || in_restore(it)) {
+        if let Some(volume) =
+            self.volumes().find(|volume| in_policy(&volume.policy) || in_restore(volume))
+        {
             let name = &volume.name;
             return Some(format!("volume `{name}`: run `shoal volume backup {name} --off` first"));
         }
         let mut services = self.services().filter(|it| !it.pending_delete);
-        if let Some(service) = services.find(|it| it.spec.volumes.values().any(in_policy)) {
+        if let Some(service) = services.find(|service| service.spec.volumes.values().any(in_policy))
+        {
             return Some(format!(
                 "the volumes of service `{}`: change it first",
                 service.spec.name

@@ -87,7 +87,8 @@ impl Pass {
 
     /// The highest level of a setting that the reader does not have.
     pub(super) fn unread_setting(&self) -> Option<u32> {
-        let unread = self.sections.iter().filter(|it| it.critical && it.bytes_read == 0);
+        let unread =
+            self.sections.iter().filter(|section| section.critical && section.bytes_read == 0);
         unread.map(|section| section.tag.level).max()
     }
 

@@ -169,8 +169,9 @@ impl Volume {
 
     /// Whether an operation or a doubt keeps all new tasks from the volume.
     pub fn is_closed(&self) -> bool {
-        let closes =
-            |it: &Operation| it.step > Step::Staging || it.is_holder_off || !self.materialized;
+        let closes = |operation: &Operation| {
+            operation.step > Step::Staging || operation.is_holder_off || !self.materialized
+        };
         self.status.awaits_data
             || self.status.doubt.is_some()
             || self.status.operation.as_ref().is_some_and(closes)
@@ -179,8 +180,11 @@ impl Volume {
     /// Whether its tasks are left as they are, because its record is in doubt. The operator's operation ends that once
     /// it has to stop them.
     pub fn stands_still(&self) -> bool {
-        let is_stopping =
-            self.status.operation.as_ref().is_some_and(|it| it.step == Step::Stopping);
+        let is_stopping = self
+            .status
+            .operation
+            .as_ref()
+            .is_some_and(|operation| operation.step == Step::Stopping);
         self.status.doubt.is_some() && !is_stopping
     }
 
@@ -193,9 +197,9 @@ impl Volume {
     /// The nodes that have a copy or former data, are the target of the operation, or rehearse a backup. The holder may
     /// be among them.
     pub fn guests(&self) -> BTreeSet<NodeId> {
-        let copies = self.status.copies.iter().map(|it| it.node_id);
-        let former = self.status.former.iter().map(|it| it.node_id);
-        let target = self.status.operation.as_ref().map(|it| it.target);
+        let copies = self.status.copies.iter().map(|copy| copy.node_id);
+        let former = self.status.former.iter().map(|former| former.node_id);
+        let target = self.status.operation.as_ref().map(|operation| operation.target);
         copies.chain(former).chain(target).chain(self.status.rehearsals.node_id()).collect()
     }
 
@@ -217,7 +221,7 @@ impl Volume {
 
     /// The nodes with a whole copy, each with the time of that copy.
     pub fn whole_copies(&self) -> impl Iterator<Item = (NodeId, Timestamp)> {
-        self.status.copies.iter().filter_map(|it| Some((it.node_id, it.as_of?)))
+        self.status.copies.iter().filter_map(|copy| Some((copy.node_id, copy.as_of?)))
     }
 
     /// The copy on this node, if it is whole.
@@ -273,10 +277,11 @@ pub fn claimed<'a>(
     slot: SlotKey,
     service: &str,
 ) -> Option<(Claim, Vec<&'a Volume>)> {
-    let best = volumes.clone().filter_map(|it| it.claim_of(slot, service)).min()?;
+    let best = volumes.clone().filter_map(|volume| volume.claim_of(slot, service)).min()?;
     // A global service has a volume on every node. Waiting for each of them would keep a service from growing.
-    if best == Claim::SameName && volumes.clone().any(|it| it.is_bound_to(slot.service_id)) {
+    if best == Claim::SameName && volumes.clone().any(|volume| volume.is_bound_to(slot.service_id))
+    {
         return None;
     }
-    Some((best, volumes.filter(|it| it.claim_of(slot, service) == Some(best)).collect()))
+    Some((best, volumes.filter(|volume| volume.claim_of(slot, service) == Some(best)).collect()))
 }

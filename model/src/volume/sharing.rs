@@ -40,7 +40,7 @@ impl Mount {
         let MountKind::Volume { name, driver, options, labels, .. } = &self.kind else {
             return false;
         };
-        let is_global = plugins.iter().any(|it| it.is_global && it.name == *driver);
+        let is_global = plugins.iter().any(|plugin| plugin.is_global && plugin.name == *driver);
         !name.is_empty() && (is_global || is_declared(options, labels))
     }
 

@@ -299,8 +299,9 @@ impl AgentHandle {
 
     /// Tells the managers that the bulk port has moved.
     pub fn describe_bulk_port(&self, port: u16) {
-        self.description
-            .send_modify(|old| old.bulk_addr.iter_mut().for_each(|it| it.set_port(port)));
+        self.description.send_modify(|old| {
+            old.bulk_addr.iter_mut().for_each(|socket_addr| socket_addr.set_port(port))
+        });
     }
 
     /// Tells the managers whether this node's disk is nearly full.

@@ -38,7 +38,8 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     }
     // Local networks get their interfaces first.
     let local = task.spec.local_networks.iter();
-    let first = local.filter(|it| !it.options.contains_key(ENDPOINT_INTERFACE_NAME)).count();
+    let first =
+        local.filter(|network| !network.options.contains_key(ENDPOINT_INTERFACE_NAME)).count();
     for (place, endpoint) in (first..).zip(&task.endpoints) {
         let Some(options) = task.spec.network_options.get(&endpoint.network_id) else { continue };
         for (path, value) in endpoint_sysctls(options, &format!("eth{place}")).unwrap_or_default() {

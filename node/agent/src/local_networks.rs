@@ -46,14 +46,14 @@ impl LocalNetworks {
             let _guard = self.0.lock().await;
             let removed = async {
                 let found = engine.network_find(&request.network)?;
-                if !found.is_some_and(|it| it.labels.contains_key(CLUSTER_NETWORK_LABEL)) {
+                if !found.is_some_and(|found| found.labels.contains_key(CLUSTER_NETWORK_LABEL)) {
                     return Ok(());
                 }
                 let all = engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
                 if all
                     .iter()
                     .flat_map(|it| &it.config.networks)
-                    .any(|it| it.network == request.network)
+                    .any(|network| network.network == request.network)
                 {
                     return Ok(());
                 }
@@ -71,7 +71,7 @@ async fn make(engine: &EngineHandle, wanted: &LocalAttachment) -> Result<(), Eng
     let id = wanted.network_id.to_string();
     let definition = wanted.definition.clone();
     let found = engine.network_find(&wanted.name)?.filter(|it| it.name == wanted.name);
-    match found.as_ref().and_then(|it| it.labels.get(CLUSTER_NETWORK_LABEL)) {
+    match found.as_ref().and_then(|found| found.labels.get(CLUSTER_NETWORK_LABEL)) {
         Some(known) if *known == id => return Ok(()),
         Some(_) => engine.network_remove(&wanted.name).await?,
         None => {}

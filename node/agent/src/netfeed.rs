@@ -218,7 +218,9 @@ impl Feed for FeedLoop {
 async fn next_report(sink: &dyn NetworkSink, last: Option<ProxyReport>) -> ProxyReport {
     loop {
         tokio::time::sleep(REPORT_PERIOD).await;
-        if let Some(report) = sink.proxy_report().await.filter(|it| Some(it) != last.as_ref()) {
+        if let Some(report) =
+            sink.proxy_report().await.filter(|report| Some(report) != last.as_ref())
+        {
             return report;
         }
     }

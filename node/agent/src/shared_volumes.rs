@@ -17,7 +17,7 @@ pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), Runt
         let recorded = recorded.filter(|driver| !is_local_driver(driver));
         if let Some(plugin) = mount.plugin().or(recorded.as_deref()) {
             // After a reboot the plugin may start later than the daemon.
-            if !engine.volume_plugins().iter().any(|it| it.name == plugin) {
+            if !engine.volume_plugins().iter().any(|other| other.name == plugin) {
                 let reason = format!("volume plugin `{plugin}` does not answer on this node");
                 return Err(RuntimeError::Withheld { reason });
             }

@@ -193,7 +193,8 @@ impl Tasks {
         containers.retain(|found| matches!(found.phase, ContainerPhase::Running(_)));
         let mut complete = true;
         for Found { task_id, container_id, .. } in containers {
-            let policy = self.lock().tasks.get(&task_id).map(|it| it.borrow().task.on_partition);
+            let policy =
+                self.lock().tasks.get(&task_id).map(|task| task.borrow().task.on_partition);
             complete &= match (policy, lease.deadline()) {
                 (Some(OnPartition::Keep), _) => true,
                 (Some(OnPartition::Stop), Some(until)) => {
@@ -254,7 +255,9 @@ impl Tasks {
     fn change_live_statuses(&self, change: impl Fn(&Task, &mut TaskStatus)) {
         let Shared { reports, dirty, .. } = &*self.0.shared;
         for (id, assignment) in &self.lock().tasks {
-            let Some(old) = reports.get(*id).filter(|it| !it.state.is_terminal()) else { continue };
+            let Some(old) = reports.get(*id).filter(|report| !report.state.is_terminal()) else {
+                continue;
+            };
             let mut status = old.clone();
             change(&assignment.borrow().task, &mut status);
             if status != old {

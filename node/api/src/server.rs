@@ -352,10 +352,10 @@ async fn route(table: Table, api: Api, request: Request) -> Response {
         return shoal_spawn::poll_blocking(table.answer(api, request)).await;
     }
     let kind = request.headers().get(http::header::CONTENT_TYPE);
-    let is_json =
-        kind.is_some_and(|it| it.as_bytes().to_ascii_lowercase().starts_with(b"application/json"));
+    let is_json = kind
+        .is_some_and(|kind| kind.as_bytes().to_ascii_lowercase().starts_with(b"application/json"));
     let length = request.headers().get(http::header::CONTENT_LENGTH);
-    let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
+    let length = length.and_then(|header| header.to_str().ok()?.parse::<usize>().ok());
     let is_large = request.uri().query().is_some_and(|query| query.len() > SMALL_QUERY_BYTES_MAX)
         || (is_json && length.is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX));
     let answering = table.answer(api, request);

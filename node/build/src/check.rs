@@ -66,7 +66,8 @@ async fn bases(plan: &Plan) -> Result<Vec<(usize, String, Option<Platform>)>> {
     let globals = plan.globals.clone();
     blocking("check the Dockerfile", move || {
         let expanded = froms.iter().filter_map(|from| {
-            let platform = from.flag("platform").and_then(|it| globals.word(it).ok()?.parse().ok());
+            let platform =
+                from.flag("platform").and_then(|flag| globals.word(flag).ok()?.parse().ok());
             Some((from.line, globals.word(&from.args[0]).ok()?, platform))
         });
         Ok(expanded.collect())

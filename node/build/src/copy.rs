@@ -168,7 +168,7 @@ async fn gather(
     let mut fetched = Vec::new();
     let mut words = Vec::new();
     let mut paths = Vec::new();
-    let heredocs = instruction.heredocs.iter().rev().map(|it| (&it.marker, it));
+    let heredocs = instruction.heredocs.iter().rev().map(|heredoc| (&heredoc.marker, heredoc));
     let heredocs: std::collections::BTreeMap<_, _> = heredocs.collect();
     for word in &instruction.args {
         let text = scope.word(word)?;

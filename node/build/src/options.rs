@@ -164,12 +164,13 @@ impl Attest {
         let mut attest = Self::default();
         for text in texts {
             let fields =
-                text.split_terminator(',').map(|it| it.split_once('=').unwrap_or((it, "")));
+                text.split_terminator(',').map(|part| part.split_once('=').unwrap_or((part, "")));
             let mut fields: AttestFields =
                 fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
             let kind = fields.remove("type").unwrap_or_default();
-            let is_off =
-                fields.remove("disabled").map_or(Some(false), |it| shoal_engine::parse_bool(&it));
+            let is_off = fields
+                .remove("disabled")
+                .map_or(Some(false), |field| shoal_engine::parse_bool(&field));
             let is_off = is_off.ok_or(OptionError::AttestationSwitch)?;
             let (slot, known) = match kind.as_str() {
                 "provenance" => {

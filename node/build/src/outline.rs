@@ -96,7 +96,9 @@ pub(crate) fn outline<'a>(plan: &'a Plan, options: &BuildOptions) -> Result<Outl
             let values = plan.declare(one, plan.globals.clone(), options)?;
             for name in one.args.iter().filter_map(|word| word.split('=').next()) {
                 if words.contains(name) && seen.insert(format!("arg {name}")) {
-                    options.budget.spend(one.comments.iter().map(|it| 1 + it.len()).sum())?;
+                    options
+                        .budget
+                        .spend(one.comments.iter().map(|comment| 1 + comment.len()).sum())?;
                     let value = values.get(name);
                     let text = description(one, name);
                     options.budget.keep(text.len())?;

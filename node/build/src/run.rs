@@ -62,7 +62,7 @@ pub(crate) async fn run(
                 .host
                 .extra_hosts
                 .iter()
-                .filter_map(|it| it.split(':').next())
+                .filter_map(|host| host.split(':').next())
                 .collect(),
         }),
     );

@@ -313,7 +313,7 @@ fn image_names(state: &State) -> BTreeMap<Reference, bool> {
     let specs = all.chain(services().map(|it| (&it.spec, true)));
     let mut names = BTreeMap::new();
     for (spec, is_present) in specs {
-        let images = spec.task.container.images().filter_map(|it| Reference::parse(it).ok());
+        let images = spec.task.container.images().filter_map(|image| Reference::parse(image).ok());
         names.extend(images.map(|name| (name, is_present)));
     }
     names

@@ -125,7 +125,7 @@ impl Reporter {
         self.known.send_modify(|known| {
             for condition in &mut found {
                 let before = known.iter().find(|it| it.kind == condition.kind);
-                condition.since = before.map_or(now, |it| it.since);
+                condition.since = before.map_or(now, |before| before.since);
             }
             known.clone_from(&found);
         });
@@ -181,8 +181,8 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
         && state.exit_code != 0;
     let was_killed =
         state.oom_killed && state.finished_at.is_some_and(|at| now.since(at) < KILL_AGE_MAX);
-    let sick = state.health.as_ref().filter(|it| {
-        it.status == HealthStatus::Unhealthy && state.status == ContainerStatus::Running
+    let sick = state.health.as_ref().filter(|health| {
+        health.status == HealthStatus::Unhealthy && state.status == ContainerStatus::Running
     });
     let found = [
         is_looping.then(|| {
@@ -203,8 +203,9 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
 fn of_cluster(manager: &ManagerHandle, node_id: NodeId) -> Status {
     let state = manager.store().view();
     let leader = manager.leader();
-    let stored = state.conditions().map(|it| Condition::clone(it));
-    let services: Vec<_> = state.services().filter_map(|it| replicas(&state, it)).collect();
+    let stored = state.conditions().map(|condition| Condition::clone(condition));
+    let services: Vec<_> =
+        state.services().filter_map(|service| replicas(&state, service)).collect();
     let managers = state.nodes().filter(|it| it.manager.is_some());
     Status {
         scope: Scope::Cluster,
@@ -214,7 +215,7 @@ fn of_cluster(manager: &ManagerHandle, node_id: NodeId) -> Status {
         conditions: write(stored.chain(manager.lost_quorum()).collect()),
         nodes: count(state.nodes().map(|it| !it.is_down())),
         managers: count(managers.map(|it| !it.is_down())),
-        services: count(services.iter().map(|it| it.ready >= it.desired)),
+        services: count(services.iter().map(|service| service.ready >= service.desired)),
         replicas: services.iter().fold(Count::default(), |sum, it| Count {
             ready: sum.ready + it.ready,
             total: sum.total.saturating_add(it.desired),
@@ -233,20 +234,20 @@ fn count(are_ready: impl Iterator<Item = bool>) -> Count {
 fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
     Condition::sort(&mut conditions);
     // Both sides have the same words, which a test checks.
-    let write = |it: Condition| wire::Condition {
-        key: it.key(),
-        reason: it.reason().to_owned(),
-        quote: it.quote().reveal().to_owned(),
-        kind: it.kind.as_str().to_owned(),
-        severity: it.severity.as_str().parse().unwrap_or_default(),
+    let write = |condition: Condition| wire::Condition {
+        key: condition.key(),
+        reason: condition.reason().to_owned(),
+        quote: condition.quote().reveal().to_owned(),
+        kind: condition.kind.as_str().to_owned(),
+        severity: condition.severity.as_str().parse().unwrap_or_default(),
         subject: wire::Subject {
-            kind: it.subject.kind().parse().unwrap_or_default(),
-            id: it.subject.to_string(),
-            name: it.name,
-            stack: it.stack,
+            kind: condition.subject.kind().parse().unwrap_or_default(),
+            id: condition.subject.to_string(),
+            name: condition.name,
+            stack: condition.stack,
         },
-        since: it.since.rfc3339(),
-        command: it.command,
+        since: condition.since.rfc3339(),
+        command: condition.command,
     };
     conditions.into_iter().map(write).collect()
 }

@@ -93,7 +93,9 @@ impl KeptLogs {
         let directory = self.directory.join(name);
         for suffix in SUFFIXES {
             let from = log.path.with_added_extension(suffix);
-            if !fs::metadata(&from).is_ok_and(|it| (1..=FILE_BYTES_MAX).contains(&it.len())) {
+            if !fs::metadata(&from)
+                .is_ok_and(|metadata| (1..=FILE_BYTES_MAX).contains(&metadata.len()))
+            {
                 continue;
             }
             let to = directory.join("log").with_added_extension(suffix);

@@ -271,7 +271,7 @@ mod tests {
             ("linux/arm64 linux/amd64/v2 linux/amd64/v3", 1),
             ("linux/arm64 linux/s390x", 0),
         ] {
-            let all: Vec<Platform> = members.split(' ').map(|it| it.parse().unwrap()).collect();
+            let all: Vec<Platform> = members.split(' ').map(|part| part.parse().unwrap()).collect();
             assert_eq!(runnable(&all, &machine), expected, "{members}");
         }
     }

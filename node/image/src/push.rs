@@ -242,7 +242,7 @@ impl Pusher<'_> {
             let is_plain = self.image.layers.iter().any(|layer| layer.diff_id == *blob);
             let kind = at.checked_sub(1).and_then(|at| listed["layers"][at]["mediaType"].as_str());
             let is_plain =
-                is_plain || (is_assembled && kind.is_some_and(|it| it.ends_with(".tar")));
+                is_plain || (is_assembled && kind.is_some_and(|kind| kind.ends_with(".tar")));
             // The configuration has no line of its own.
             let progress = if at == 0 { ProgressSink::none() } else { self.progress.clone() };
             progress.layer(blob.short(), LayerState::Preparing);

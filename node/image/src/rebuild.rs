@@ -45,7 +45,10 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
         // The manifests of other platforms and of refused images were never compared with their blobs.
         if let Some((id, record)) = image(content, manifest)
             && !index.images.contains_key(&id)
-            && record.layers.iter().all(|it| verified.check(content, &index, it, LAYER_BYTES_MAX))
+            && record
+                .layers
+                .iter()
+                .all(|layer| verified.check(content, &index, layer, LAYER_BYTES_MAX))
         {
             index.images.insert(id, record);
         }

@@ -47,7 +47,8 @@ impl Verified {
         if self.knows(index, layer) {
             return true;
         }
-        let is_true = diff_id(content, layer, bytes_max).is_some_and(|it| it == layer.diff_id);
+        let is_true =
+            diff_id(content, layer, bytes_max).is_some_and(|digest| digest == layer.diff_id);
         if is_true {
             self.note(layer);
         } else {

@@ -17,7 +17,7 @@ pub(crate) struct Orphan {
 
 /// The processes whose root is `root`. Only root may enter that directory, so each is a proxy. Blocks.
 pub(crate) fn find(root: &Path) -> Vec<Orphan> {
-    let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let id = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
     let (Some(root), Ok(processes)) = (id(root), fs::read_dir("/proc")) else { return Vec::new() };
     let orphan = |process: fs::DirEntry| {
         let is_proxy = || id(&process.path().join("root")) == Some(root);
@@ -33,7 +33,7 @@ impl Orphan {
     /// Copies of its listeners, in the order of the ports. They are its two highest descriptors, if it still has them.
     pub(crate) fn listeners(&self) -> Option<Vec<TcpListener>> {
         let files = fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.flatten();
-        let last: RawFd = files.filter_map(|it| it.file_name().to_str()?.parse().ok()).max()?;
+        let last: RawFd = files.filter_map(|file| file.file_name().to_str()?.parse().ok()).max()?;
         let copy = |(fd, port)| {
             let listener = TcpListener::from(self.copy(fd)?);
             // A proxy can neither bind nor listen, so it can't forge such a socket.

@@ -181,6 +181,6 @@ impl Process {
 }
 
 pub(crate) fn is_same_file(one: &File, other: &File) -> bool {
-    let id = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let id = |file: &File| file.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
     id(one) == id(other)
 }

@@ -151,7 +151,7 @@ impl Control {
     fn apply(&mut self, state: &IngressState) -> io::Result<()> {
         let applied = self.proxy.apply(state);
         let removal = self.removals.clone();
-        for problem in applied.problems.iter().filter(|it| !self.problems.contains(it)) {
+        for problem in applied.problems.iter().filter(|problem| !self.problems.contains(problem)) {
             tracing::warn!(problem, "a part of the routes can't be used");
         }
         self.problems = applied.problems;

@@ -80,16 +80,18 @@ impl Upkeep {
     }
 
     async fn take(&mut self, wanted: &Setup) -> Frame {
-        let earlier = self.good.as_ref().filter(|it| !is_same_file(&it.binary, &wanted.binary));
-        let earlier = earlier.map(|it| Setup { binary: it.binary.clone(), ..wanted.clone() });
+        let earlier =
+            self.good.as_ref().filter(|setup| !is_same_file(&setup.binary, &wanted.binary));
+        let earlier = earlier.map(|setup| Setup { binary: setup.binary.clone(), ..wanted.clone() });
         let Some(earlier) = earlier else {
             return self
                 .run(wanted.clone())
                 .await
                 .map_or_else(Frame::failed, |()| Frame::empty(DONE));
         };
-        let recent = self.failed_start.as_ref().filter(|it| {
-            is_same_file(&it.binary, &wanted.binary) && it.at.elapsed() < UPGRADE_PAUSE
+        let recent = self.failed_start.as_ref().filter(|failed_start| {
+            is_same_file(&failed_start.binary, &wanted.binary)
+                && failed_start.at.elapsed() < UPGRADE_PAUSE
         });
         let reason = match recent.filter(|_| !self.is_behind) {
             Some(recent) => recent.reason.clone(),

@@ -168,7 +168,9 @@ impl Exchange<'_> {
         loop {
             match timeout(self.limits.answer, &mut sending).await {
                 Ok(sent) => return Some(sent),
-                Err(_) if progress.is_some_and(|it| it.has_moved.swap(false, Relaxed)) => {}
+                Err(_)
+                    if progress.is_some_and(|progress| progress.has_moved.swap(false, Relaxed)) => {
+                }
                 Err(_) => return None,
             }
         }

@@ -96,7 +96,8 @@ pub(crate) fn customer(address: IpAddr) -> IpNet {
 
 /// The customer, and then its /48, which anybody can get for nothing.
 fn owners(address: Option<IpAddr>) -> impl Iterator<Item = IpNet> {
-    let site = address.filter(IpAddr::is_ipv6).map(|it| IpNet::new_assert(it, 48).trunc());
+    let site =
+        address.filter(IpAddr::is_ipv6).map(|address| IpNet::new_assert(address, 48).trunc());
     address.map(customer).into_iter().chain(site)
 }
 

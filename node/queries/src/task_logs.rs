@@ -145,7 +145,7 @@ impl Follower {
         match event {
             Some(Ok(event)) => {
                 let container = self.reader.engine.inspect(&event.actor_id).await;
-                let task_id = container.ok().and_then(|it| it.config.owner.task());
+                let task_id = container.ok().and_then(|container| container.config.owner.task());
                 if let Some(task_id) = task_id.filter(|id| self.tasks.contains(id)) {
                     self.begin(vec![event.actor_id], task_id);
                 }

@@ -140,8 +140,8 @@ async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
     let mut order = context.order.clone();
     while !restic.exists().await? {
         let VolumeStatus { backups, last_operation, .. } = context.volume().status;
-        let backed_up_at = backups.last_success.as_ref().map(|it| it.at);
-        let may_have_moved = last_operation.map(|it| it.at) > backed_up_at;
+        let backed_up_at = backups.last_success.as_ref().map(|last_success| last_success.at);
+        let may_have_moved = last_operation.map(|operation| operation.at) > backed_up_at;
         if restic.is_folder() {
             return restic.create(&backups, may_have_moved).await;
         }

@@ -121,7 +121,7 @@ impl Found {
         Box::pin(async move {
             let restic = Restic::new(location, credentials)?;
             let mut fitting = restic.snapshots(TAG, start.is_none()).await?;
-            fitting.retain(|it| start.is_none_or(|start| it.id.starts_with(start)));
+            fitting.retain(|snapshot| start.is_none_or(|start| snapshot.id.starts_with(start)));
             let refused = |why| {
                 VolumeError::Failed(format!(
                     "repository `{location}` has {why}: see `restic snapshots`"
@@ -174,7 +174,7 @@ fn entry(name: &str, content: Vec<u8>, at: Timestamp) -> Result<[Bytes; 3]> {
 async fn read_state(file: &mut ChildStdout) -> Result<SealedState> {
     let text = read_entry(file, KEY_ENTRY).await.map_err(VolumeError::disk("read", KEY_ENTRY))?;
     let text = text.trim_ascii().strip_prefix(KEY_PREFIX.as_bytes());
-    let key = text.and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok()?.try_into().ok());
+    let key = text.and_then(|rest| BASE64_STANDARD_NO_PAD.decode(rest).ok()?.try_into().ok());
     let key =
         key.ok_or_else(|| VolumeError::Failed(format!("`{KEY_ENTRY}` in the backup is no key")))?;
     let bytes =

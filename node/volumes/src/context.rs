@@ -97,7 +97,7 @@ impl Context {
     fn note(&self, change: impl FnOnce(&mut Noted)) {
         self.reports.send_if_modified(|reports| {
             let noted = reports.get_mut(&self.stamp.volume_id);
-            let Some(noted) = noted.filter(|it| it.report.epoch == self.stamp.epoch) else {
+            let Some(noted) = noted.filter(|report| report.report.epoch == self.stamp.epoch) else {
                 return false;
             };
             let before = noted.clone();
@@ -131,7 +131,7 @@ impl Context {
     /// # Errors
     /// The node can't be reached, or its own order does not agree yet.
     pub async fn open(&self, node_id: NodeId, method: Method) -> Result<RpcStream> {
-        let peer = self.order.borrow().peers.iter().find(|it| it.node_id == node_id).cloned();
+        let peer = self.order.borrow().peers.iter().find(|peer| peer.node_id == node_id).cloned();
         let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));
         let peer = peer.ok_or_else(|| unavailable("has no known address"))?;
         if method == Method::VolumeSnapshot {

@@ -14,14 +14,14 @@ use shoal_model::volume::status::FormerData;
 pub(crate) async fn tend(context: &Context) {
     let own = |order: &VolumeOrder| {
         let all = order.volume.status.former.iter();
-        Some(all.filter(|it| it.node_id == context.node_id).cloned().collect::<Vec<_>>())
+        Some(all.filter(|former| former.node_id == context.node_id).cloned().collect::<Vec<_>>())
     };
     context.follow(own, |all| settle_all(context, all).boxed()).await;
 }
 
 async fn settle_all(context: &Context, all: Vec<FormerData>) {
     context.report(|report| {
-        report.former.retain(|(epoch, _)| all.iter().any(|it| it.epoch == *epoch))
+        report.former.retain(|(epoch, _)| all.iter().any(|former_data| former_data.epoch == *epoch))
     });
     // All are handled side by side, so that data which is still in use does not hold up the rest.
     join_all(all.iter().map(|former| context.insist(move || settle(context, former).boxed())))

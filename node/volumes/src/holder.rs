@@ -34,7 +34,8 @@ const MISSING_PERIOD: Duration = Duration::from_secs(30);
 /// Puts the staged data of this epoch in place, if there is any.
 async fn try_activate(context: &Context) -> Result<()> {
     let volume = context.volume();
-    if let Some(operation) = volume.status.operation.filter(|it| it.step == Step::Activating)
+    if let Some(operation) =
+        volume.status.operation.filter(|operation| operation.step == Step::Activating)
         && let Source::Local(LocalData::Volume(from)) = operation.source
     {
         return Ok(context.engine.volume_adopt(&from, &volume.name, context.stamp).await?);
@@ -56,7 +57,9 @@ pub(crate) async fn activate(context: &Context) {
     let mut failed = None;
     while let Err(err) = try_activate(context).await {
         let volume = context.volume();
-        if let Some(operation) = volume.status.operation.filter(|it| it.step == Step::Activating) {
+        if let Some(operation) =
+            volume.status.operation.filter(|operation| operation.step == Step::Activating)
+        {
             failed = Some(operation.id);
             context.report_progress(operation.id, Progress::Failed(chain(&err)));
             context.note_looked_at_data();
@@ -99,7 +102,7 @@ async fn lost(context: &Context, mut changed: BoxFuture<'static, ()>) {
         changed.await;
         changed = context.engine.volume_changed(&name);
         let local = context.engine.volume_local(&name).await;
-        if local.is_ok_and(|it| it.is_none_or(|it| it.stamp != Some(context.stamp))) {
+        if local.is_ok_and(|local| local.is_none_or(|local| local.stamp != Some(context.stamp))) {
             return;
         }
     }

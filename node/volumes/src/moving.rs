@@ -481,7 +481,7 @@ fn is_finishing(order: &VolumeOrder) -> bool {
 }
 
 fn step(order: &VolumeOrder) -> Option<Step> {
-    order.volume.status.operation.as_ref().map(|it| it.step)
+    order.volume.status.operation.as_ref().map(|operation| operation.step)
 }
 
 /// Leaves the tasks on the disk of `dir` their room.

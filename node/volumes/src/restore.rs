@@ -143,9 +143,11 @@ fn choose<'a>(
 ) -> Result<&'a Snapshot, ChoiceError> {
     let name = &choice.volume;
     let id = choice.volume_id.map(|id| id.to_string());
-    let fits = |it: &&Snapshot| match &choice.snapshot {
-        Some(start) => it.id.starts_with(start),
-        None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),
+    let fits = |snapshot: &&Snapshot| match &choice.snapshot {
+        Some(start) => snapshot.id.starts_with(start),
+        None => {
+            choice.at.is_none_or(|at| snapshot.at <= at) && (id.is_none() || snapshot.tag(ID) == id)
+        }
     };
     let mut fitting = snapshots.iter().rev().filter(fits);
     let newest = fitting.next().ok_or_else(|| ChoiceError::None { name: name.clone() })?;

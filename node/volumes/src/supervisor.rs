@@ -128,10 +128,12 @@ impl VolumeSupervisor {
     ) -> Result<(), StreamError> {
         let Some(hello) = stream.recv::<Hello>().await? else { return Ok(()) };
         let entrance = self.entrances().get(&hello.volume_id).cloned();
-        let queue = entrance.filter(|it| it.admits(caller, method, hello.epoch)).and_then(|it| {
-            let queue = if method == Method::VolumeFiles { it.files } else { it.snapshots };
-            queue.try_reserve_owned().ok()
-        });
+        let queue =
+            entrance.filter(|it| it.admits(caller, method, hello.epoch)).and_then(|entrance| {
+                let queue =
+                    if method == Method::VolumeFiles { entrance.files } else { entrance.snapshots };
+                queue.try_reserve_owned().ok()
+            });
         let answer = queue
             .as_ref()
             .map(drop)

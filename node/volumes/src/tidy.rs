@@ -58,7 +58,11 @@ impl Tidy {
         let volumes = orders.volumes.iter().map(|order| &order.volume);
         let copied = volumes.filter(|volume| {
             volume.status.copies.iter().any(|copy| copy.node_id == self.own)
-                || volume.status.operation.as_ref().is_some_and(|it| it.target == self.own)
+                || volume
+                    .status
+                    .operation
+                    .as_ref()
+                    .is_some_and(|operation| operation.target == self.own)
         });
         let keep = copied.map(|it| it.id).collect();
         self.forgetter.1.follow(&self.engine, keep).await

@@ -37,8 +37,9 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     };
     let staged = |order: &VolumeOrder| {
         // A holder that converts its own data needs no stream.
-        let operation = staging(order, own).filter(|it| !is_holder || it.source != Source::Holder);
-        operation.map(|it| (it.id, it.source.clone()))
+        let operation = staging(order, own)
+            .filter(|operation| !is_holder || operation.source != Source::Holder);
+        operation.map(|operation| (operation.id, operation.source.clone()))
     };
     let copied = |order: &VolumeOrder| Some(has_copy(order, own));
     let sent = |order: &VolumeOrder| expects(order, own, Method::VolumeSnapshot).then_some(());

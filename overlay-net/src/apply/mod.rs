@@ -223,7 +223,7 @@ impl DataPlane {
         if !view.siblings.is_empty() {
             // A network that no longer concerns this node may still carry the connections of a sibling.
             let networks = before.state.networks.values();
-            for left in networks.filter(|it| !view.state.networks.contains_key(&it.id)) {
+            for left in networks.filter(|network| !view.state.networks.contains_key(&network.id)) {
                 forget.spare(&left.subnets);
             }
         }

@@ -145,11 +145,12 @@ impl<'z> Search<'z> {
     /// Tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
     fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         let is_short_in_other_stack = |owner: &NameOwner| {
-            let stack = self.zone.services.get(owner).map_or("", |it| it.stack.as_str());
+            let stack = self.zone.services.get(owner).map_or("", |service| service.stack.as_str());
             let is_full = name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
             !stack.is_empty() && !is_full && !self.is_own(owner)
         };
-        let owners = || self.networks.iter().filter_map(|it| it.by_name.get(name)).flatten();
+        let owners =
+            || self.networks.iter().filter_map(|network| network.by_name.get(name)).flatten();
         let is_first = owners().next().is_some()
             && owners().all(is_short_in_other_stack)
             && self.has_own(|_| self.zone.by_hostname.get(name));
@@ -163,8 +164,9 @@ impl<'z> Search<'z> {
             let mut tasks = Vec::new();
             for (owner, names) in self.visible(network, |_| self.zone.by_hostname.get(name)) {
                 let hostnames = &self.zone.services.get(owner)?.hostnames;
-                let has_it =
-                    |task: &&DnsMember| hostnames.get(&task.id).is_some_and(|it| it == name);
+                let has_it = |task: &&DnsMember| {
+                    hostnames.get(&task.id).is_some_and(|hostname| hostname == name)
+                };
                 tasks.extend(names.members.iter().filter(has_it));
             }
             some(in_rotation(tasks.iter().copied()))
@@ -194,7 +196,10 @@ impl<'z> Search<'z> {
     }
 
     fn is_own(&self, owner: &NameOwner) -> bool {
-        self.zone.services.get(owner).is_some_and(|it| Some(it.stack.as_str()) == self.stack)
+        self.zone
+            .services
+            .get(owner)
+            .is_some_and(|service| Some(service.stack.as_str()) == self.stack)
     }
 
     fn owners_of(

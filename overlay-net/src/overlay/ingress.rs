@@ -30,12 +30,15 @@ pub(super) fn state(
         }
     }
     for (id, routed) in &net.routed {
-        let on_partition = net.services.get(id).map_or(OnPartition::Keep, |it| it.on_partition);
+        let on_partition =
+            net.services.get(id).map_or(OnPartition::Keep, |service| service.on_partition);
         let members = members.remove(id).unwrap_or_default();
         state.services.insert(*id, backends(routed, on_partition, &members, outlook));
     }
     for site in net.proxy.sites.values() {
-        state.certificates.extend(site.certificate.clone().map(|it| (site.host.clone(), it)));
+        state
+            .certificates
+            .extend(site.certificate.clone().map(|certificate| (site.host.clone(), certificate)));
         state.challenges.extend(site.challenge.clone());
     }
     state
@@ -55,7 +58,8 @@ fn backends(
     };
     let rotation = outlook.rotation(on_partition, members.iter().copied());
     let stable = rotation.into_iter().filter_map(backend).filter(|it| !it.is_canary);
-    let trusted = members.iter().copied().filter(|it| !outlook.suspects.contains(&it.node_id));
+    let trusted =
+        members.iter().copied().filter(|member| !outlook.suspects.contains(&member.node_id));
     let canaries = trusted.filter_map(backend).filter(|it| it.is_canary);
     Backends { tasks: stable.chain(canaries).collect(), canary_percent: routed.canary_percent }
 }
@@ -117,7 +121,7 @@ mod tests {
         ] {
             let state = state_of(&records, suspects);
             let tasks = state.services[&ServiceId::from_bits(1)].tasks.iter();
-            let tasks: Vec<_> = tasks.map(|it| (it.task_id.bits(), it.is_canary)).collect();
+            let tasks: Vec<_> = tasks.map(|task| (task.task_id.bits(), task.is_canary)).collect();
             assert_eq!(tasks, wanted, "{suspects:?}");
         }
     }

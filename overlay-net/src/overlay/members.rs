@@ -230,9 +230,11 @@ pub(super) async fn take(
     let mut occupants: Vec<_> =
         all.iter().filter_map(|link| Occupant::of(link, &options.run_root)).collect();
     // A tunnel that was just made has no alias yet.
-    occupants.sort_by_key(|it| it.node_id.is_some());
-    let occupants: BTreeMap<_, _> =
-        occupants.into_iter().map(|it| (it.tag.as_str().to_owned(), it)).collect();
+    occupants.sort_by_key(|occupant| occupant.node_id.is_some());
+    let occupants: BTreeMap<_, _> = occupants
+        .into_iter()
+        .map(|occupant| (occupant.tag.as_str().to_owned(), occupant))
+        .collect();
     if let Some(own) = occupants.get(options.instance.as_str()) {
         return Ok(own.member_index);
     }

@@ -570,7 +570,8 @@ fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
     let of_peers = state.nodes.values().flat_map(|node| &node.machine_addrs);
     let claimed = of_peers.chain(state.daemons.values().flat_map(|daemon| &daemon.machine_addrs));
     let claimed: BTreeSet<IpAddr> = claimed.map(IpAddr::to_canonical).collect();
-    let is_containers = |ip: &IpAddr| state.networks.values().any(|it| it.subnets.contains(*ip));
+    let is_containers =
+        |ip: &IpAddr| state.networks.values().any(|network| network.subnets.contains(*ip));
     let usual = claimed.into_iter().filter(|ip| !is_containers(ip)).flat_map(|ip| {
         own_ports.range(GUARDED_PORT_MIN..).map(move |port| SocketAddr::new(ip, *port))
     });

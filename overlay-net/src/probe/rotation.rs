@@ -33,7 +33,7 @@ impl Outlook<'_> {
             self.leased || on_partition == OnPartition::Keep || member.node_id == self.node_id
         };
         let mut rotation: Vec<_> =
-            members.into_iter().filter(|it| it.in_rotation || it.last_resort).collect();
+            members.into_iter().filter(|member| member.in_rotation || member.last_resort).collect();
         let has_listed = rotation.iter().any(|member| member.in_rotation);
         rotation.retain(|member| member.in_rotation == has_listed && confirmed(member));
         let mut may_go = rotation.len() / 2;

@@ -82,7 +82,8 @@ impl Story {
     }
 
     fn probes_per_second(&mut self) -> u64 {
-        let sent = |story: &Self| story.detector.peers().values().map(|it| it.sent).sum::<u64>();
+        let sent =
+            |story: &Self| story.detector.peers().values().map(|peer| peer.sent).sum::<u64>();
         let before = sent(self);
         self.run(self.now_ms + 20_000);
         (sent(self) - before).div_ceil(20)

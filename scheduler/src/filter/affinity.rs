@@ -46,7 +46,8 @@ impl<'a> Presence<'a> {
 impl<'a> AffinityFilter<'a> {
     pub(crate) fn new(cluster: &Cluster, request: &'a TaskRequest) -> Self {
         let relations = request.relations.iter();
-        let others: Vec<_> = relations.map(|it| Presence::of(cluster, it, it.other)).collect();
+        let others: Vec<_> =
+            relations.map(|relation| Presence::of(cluster, relation, relation.other)).collect();
         let is_exempt =
             !others.is_empty() && (request.slot == 0 || cluster.volumes.has_one_home(request));
         Self { request, others, is_exempt }

@@ -15,7 +15,10 @@ impl<'a> PluginFilter<'a> {
     }
 
     fn missing(&self, node: &NodeEntry) -> Option<&'a str> {
-        self.0.iter().copied().find(|name| !node.plugins().iter().any(|it| it.name == *name))
+        self.0
+            .iter()
+            .copied()
+            .find(|name| !node.plugins().iter().any(|plugin| plugin.name == *name))
     }
 }
 

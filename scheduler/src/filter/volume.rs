@@ -68,7 +68,7 @@ impl Filter for VolumeFilter<'_> {
 pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> String {
     let node = holder.map_or_else(|| volume.node_id.to_string(), Node::display_name);
     let name = if is_ambiguous { format!("{}@{node}", volume.name) } else { volume.name.clone() };
-    let is_silent = holder.is_some_and(|it| it.status.state != NodeState::Ready);
+    let is_silent = holder.is_some_and(|holder| holder.status.state != NodeState::Ready);
     let answers = holder.is_some() && !is_silent;
     let flag = if is_silent { " --node-is-off" } else { "" };
     let replacement = if !volume.has_local_data() && is_silent {

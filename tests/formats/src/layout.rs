@@ -34,9 +34,11 @@ impl Layout {
     pub(crate) fn extends(&self, released: &Self) -> bool {
         let has_order = match self.kind {
             Kind::Enum => self.members.starts_with(&released.members),
-            Kind::Struct => {
-                self.members.iter().filter(|it| released.members.contains(it)).eq(&released.members)
-            }
+            Kind::Struct => self
+                .members
+                .iter()
+                .filter(|member| released.members.contains(member))
+                .eq(&released.members),
         };
         (self.kind, &self.name) == (released.kind, &released.name) && has_order
     }

@@ -63,7 +63,7 @@ pub fn check(group: &str, messages: &[Message]) {
 
 fn is_unchanged(sample: &str, messages: &[Message]) -> Option<bool> {
     let (name, bytes) = sample.split_once(' ')?;
-    let message = messages.iter().find(|it| it.name == name)?;
+    let message = messages.iter().find(|message| message.name == name)?;
     let bytes = hex::decode(bytes).ok()?;
     Some((message.again)(&bytes)? == bytes)
 }

@@ -326,7 +326,7 @@ async fn marks(
 async fn kernel_peers(host: &Host) -> Result<Vec<Vec<u8>>, String> {
     let script = "keys=$(wg show all peers | cut -f2); for key in $keys; do echo $key | base64 -d | od -An -v -tu1 -w32; done";
     let listed = host.run(["bash", "-euo", "pipefail", "-c", script]).await;
-    let bytes = |line: &str| line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+    let bytes = |line: &str| line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     Ok(listed.map_err(|error| error.to_string())?.lines().map(bytes).collect())
 }
 
@@ -350,8 +350,9 @@ async fn device(
         store.known_to(node).iter().map(|other| (other.id.clone(), other.key.clone())).collect();
     let links = json(host, &["ip", "-j", "link", "show", "type", "wireguard"]).await?;
     if list(&links).any(|link| link["ifname"].is_string()) {
-        let owner =
-            |key: &[u8]| store.nodes.iter().find(|it| it.key == key).map(|it| it.id.clone());
+        let owner = |key: &[u8]| {
+            store.nodes.iter().find(|node| node.key == key).map(|node| node.id.clone())
+        };
         let keys = kernel_peers(host).await?.into_iter();
         let found = keys.map(|key| (owner(&key).unwrap_or_default(), key));
         differences.sets("peers of the kernel's device", &found.collect(), &wanted);

@@ -159,7 +159,8 @@ pub(super) async fn writes(test: &TestCluster, writers: &Writers) {
     for manager in managers(test) {
         let services =
             patiently("a manager answers", async || list(manager, "/services").await).await;
-        let stored: BTreeSet<_> = services.iter().map(|it| text(&it["Spec"]["Name"])).collect();
+        let stored: BTreeSet<_> =
+            services.iter().map(|service| text(&service["Spec"]["Name"])).collect();
         let lost: Vec<_> = writers.store.present.difference(&stored).collect();
         let back: Vec<_> = writers.store.removed.intersection(&stored).collect();
         assert!(

@@ -116,8 +116,13 @@ impl Site {
             chain_der,
             key_der: Redacted(key_der.to_vec()),
             source,
-            issuer: issuer.chars().filter(|it| !it.is_control()).take(64).collect(),
-            serial: leaf.serial_number.as_bytes().iter().map(|it| format!("{it:02x}")).collect(),
+            issuer: issuer.chars().filter(|character| !character.is_control()).take(64).collect(),
+            serial: leaf
+                .serial_number
+                .as_bytes()
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect(),
             not_before,
             not_after,
             renew_at: not_before.plus(life - rest),

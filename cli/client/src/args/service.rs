@@ -95,7 +95,9 @@ pub(crate) enum RolloutCommand {
 /// The sign is required, because `--canary 2` may well mean two tasks.
 fn percent(text: &str) -> Result<u8, Expected> {
     let number = text.strip_suffix('%').and_then(|number| number.parse().ok());
-    number.filter(|it| (1..=100).contains(it)).ok_or(Expected("a whole number from 1% to 100%"))
+    number
+        .filter(|number| (1..=100).contains(number))
+        .ok_or(Expected("a whole number from 1% to 100%"))
 }
 
 #[derive(Debug, Args)]

@@ -171,12 +171,14 @@ async fn await_rotation(client: &Client, quiet: bool) -> Result<Swarm> {
         let rotating = swarm.root_rotation_in_progress;
         let nodes: Vec<Node> = retry(client, || client.get(&["nodes"]).json()).await?;
         let late = nodes.into_iter().filter(|node| {
-            let held = node.description.tls_info.as_ref().map(|it| &it.trust_root);
+            let held = node.description.tls_info.as_ref().map(|tls_info| &tls_info.trust_root);
             held != Some(&swarm.tls_info.trust_root)
                 && (rotating || node.status.state == NodeState::Ready)
         });
         let name = |node: Node| {
-            Some(node.description.hostname).filter(|it| !it.is_empty()).unwrap_or(node.id)
+            Some(node.description.hostname)
+                .filter(|hostname| !hostname.is_empty())
+                .unwrap_or(node.id)
         };
         let late: Vec<_> = late.map(name).collect();
         if !rotating && late.is_empty() {

@@ -51,7 +51,7 @@ pub(super) async fn back_up(
         Ok(if is_running && !is_made { Look::Pending } else { Look::Done(now) })
     })
     .await?;
-    if let Some(made) = now.last_backup.filter(|it| it.id == request.id) {
+    if let Some(made) = now.last_backup.filter(|backup| backup.id == request.id) {
         made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
         let snapshot = short_id(&made.snapshot);
         let all = size(made.size_bytes);

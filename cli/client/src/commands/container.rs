@@ -73,7 +73,7 @@ async fn call_each(
             Ok(())
         }
         answer => {
-            print_warnings(&answer?.and_then(|it| it.warnings).unwrap_or_default());
+            print_warnings(&answer?.and_then(|answer| answer.warnings).unwrap_or_default());
             print(&format!("{name}\n"))
         }
     })

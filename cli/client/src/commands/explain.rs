@@ -15,7 +15,8 @@ const NAMES_MAX: usize = 3;
 /// The explanation as text: tasks with the same reason are one paragraph.
 pub(crate) fn explanation_text(explanation: &Explanation) -> String {
     let paragraphs = paragraphs(&explanation.tasks).into_iter();
-    let text: String = paragraphs.map(|it| format!("\n{} {}", it.names, it.text)).collect();
+    let text: String =
+        paragraphs.map(|paragraph| format!("\n{} {}", paragraph.names, paragraph.text)).collect();
     format!("{}\n{text}", harmless(&explanation.summary))
 }
 

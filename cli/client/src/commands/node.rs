@@ -154,7 +154,8 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     }
     print(&list::render(&rows, COLUMNS, HEADERS, &style)?)?;
     // The table has no column for what is wrong with a node that is ready.
-    for Node { status, description, .. } in nodes.iter().filter(|it| it.disk_shortage.is_none()) {
+    for Node { status, description, .. } in nodes.iter().filter(|node| node.disk_shortage.is_none())
+    {
         if status.state == NodeState::Ready && !status.message.is_empty() {
             eprintln!("WARNING: node `{}`: {}", description.hostname, status.message);
         }
@@ -177,7 +178,8 @@ fn row(node: &Node, swarm: &SwarmInfo) -> Value {
         state => state,
     };
     let manager = node.manager_status.as_ref();
-    let manager = manager.map(|it| if it.leader { "leader" } else { it.reachability.as_str() });
+    let manager = manager
+        .map(|manager| if manager.leader { "leader" } else { manager.reachability.as_str() });
     json!({
         "ID": id,
         "Marked": format!("{id}{}", if is_self { " *" } else { "" }),

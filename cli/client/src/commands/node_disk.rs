@@ -111,8 +111,9 @@ pub(crate) async fn prune(client: &Client, args: NodePruneArgs) -> Result<()> {
     let request = PruneNode { all_images: all, containers, volumes };
     for_each(&nodes, async |node| {
         let pruned = client.v1(&PRUNE_NODE, &[node]).body(&request).send().await?;
-        let freed = pruned.kinds.iter().map(|it| it.freed_bytes).fold(0, u64::saturating_add);
-        let counts = pruned.kinds.iter().map(|it| format!("{}: {}", word(&it.kind), it.count));
+        let freed = pruned.kinds.iter().map(|kind| kind.freed_bytes).fold(0, u64::saturating_add);
+        let counts =
+            pruned.kinds.iter().map(|kind| format!("{}: {}", word(&kind.kind), kind.count));
         let counts = counts.collect::<Vec<_>>().join(", ").replace('_', " ");
         print(&format!("{node}: freed {} ({counts})\n", size(freed)))
     })

@@ -48,14 +48,16 @@ async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
 
 /// Reports the moves until the leader has ended all requests.
 async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service]) -> Result<()> {
-    let versions: BTreeMap<_, _> = before.iter().map(|it| (&it.id, it.version.index)).collect();
+    let versions: BTreeMap<_, _> =
+        before.iter().map(|service| (&service.id, service.version.index)).collect();
     let changes = Changes::watch(client, "service", None).await.or_every(LOOK_PERIOD);
     let mut printed = BTreeMap::new();
     let services = wait_until(changes, async || {
         let mut services = chosen(client, &request.services).await?;
         // The status of a service that the request has passed over is that of an earlier one.
-        services.retain(|it| {
-            it.shoal.rebalance.requested || versions.get(&it.id) != Some(&it.version.index)
+        services.retain(|service| {
+            service.shoal.rebalance.requested
+                || versions.get(&service.id) != Some(&service.version.index)
         });
         for service in &services {
             let name = &service.spec.name;
@@ -71,7 +73,7 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
     for (name, moved) in &printed {
         print(&format!("{name}: moved {moved} {}\n", if *moved == 1 { "task" } else { "tasks" }))?;
     }
-    let failures = services.iter().map(|it| escaped(&it.shoal.rebalance.failure));
+    let failures = services.iter().map(|service| escaped(&service.shoal.rebalance.failure));
     let failures: Vec<_> = failures.filter(|reason| !reason.is_empty()).collect();
     if !failures.is_empty() {
         return Err(CliError::NotConverged(failures.join("\n")));
@@ -88,15 +90,18 @@ async fn confirm_level(
     services: &[Service],
 ) -> Result<()> {
     let plan = retry(client, || client.v1(&PLAN_REBALANCE, &[]).body(request).send()).await?;
-    let moves = |it: &&ServicePlan| it.tasks.iter().any(|task| task.step == TaskStep::Move);
-    let uneven: BTreeSet<_> = plan.services.iter().filter(moves).map(|it| &it.name).collect();
+    let moves = |plan: &&ServicePlan| plan.tasks.iter().any(|task| task.step == TaskStep::Move);
+    let uneven: BTreeSet<_> =
+        plan.services.iter().filter(moves).map(|service| &service.name).collect();
     // A plan passes over the services that are being updated.
     let is_updating = |service: &Service| {
         let ends = [UpdateState::Completed, UpdateState::RollbackCompleted];
-        service.update_status.as_ref().is_some_and(|it| !ends.contains(&it.state))
+        service.update_status.as_ref().is_some_and(|status| !ends.contains(&status.state))
     };
-    let left = services.iter().filter(|it| uneven.contains(&it.spec.name) || is_updating(it));
-    let names: Vec<_> = left.map(|it| format!("`{}`", escaped(&it.spec.name))).collect();
+    let left = services
+        .iter()
+        .filter(|service| uneven.contains(&service.spec.name) || is_updating(service));
+    let names: Vec<_> = left.map(|service| format!("`{}`", escaped(&service.spec.name))).collect();
     if names.is_empty() {
         return Ok(());
     }

@@ -95,7 +95,10 @@ impl Reasons {
         self.shown.retain(|text| present.contains(text) || self.seen.contains(text));
         parts.retain(|part| self.seen.contains(&part.text) && self.shown.insert(part.text.clone()));
         self.seen = present;
-        parts.iter().map(|it| format!("{} {}", it.names, it.text).trim_start().to_owned()).collect()
+        parts
+            .iter()
+            .map(|part| format!("{} {}", part.names, part.text).trim_start().to_owned())
+            .collect()
     }
 }
 

@@ -45,10 +45,11 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         return Err(CliError::Usage(format!("invalid filter '{other}': use host or service")));
     }
     let allows = |list: &Option<Vec<String>>, name: &String| {
-        list.as_ref().is_none_or(|it| it.contains(name))
+        list.as_ref().is_none_or(|list| list.contains(name))
     };
     let mut routes = client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send().await?;
-    routes.retain(|it| allows(&hosts, &it.spec.host) && allows(&services, &it.service_name));
+    routes
+        .retain(|route| allows(&hosts, &route.spec.host) && allows(&services, &route.service_name));
     let rows = list::rows(routes.iter().map(row));
     print(&list::render(&rows, &COLUMNS, &[], &style(args, "routesFormat", "Name"))?)?;
     let problems: BTreeSet<_> = routes.iter().flat_map(|route| &route.problems).collect();
@@ -98,9 +99,9 @@ async fn find(client: &Client, name: &str) -> Result<Value> {
 fn describe(route: &RouteStatus) -> String {
     let certificate = route.certificate.as_ref().map_or_else(
         || "none".to_owned(),
-        |it| match it.issuer.as_ref().zip(it.expires_at.as_ref()) {
-            Some((issuer, end)) => format!("{}, from {issuer}, until {end}", it.state),
-            None => it.state.clone(),
+        |certificate| match certificate.issuer.as_ref().zip(certificate.expires_at.as_ref()) {
+            Some((issuer, end)) => format!("{}, from {issuer}, until {end}", certificate.state),
+            None => certificate.state.clone(),
         },
     );
     let RouteStatus { requests, errors, requests_per_second: rate, .. } = route;

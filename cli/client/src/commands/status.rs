@@ -31,7 +31,7 @@ pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Re
         None => screen(&status, if all { usize::MAX } else { SHOWN_MAX }, SystemTime::now().into()),
     });
     // A reader that has gone away, such as `head`, must not turn trouble into success.
-    match status.conditions.iter().map(|it| it.severity).max() {
+    match status.conditions.iter().map(|condition| condition.severity).max() {
         Some(Severity::Critical) => Err(CliError::Exit(EXIT_CRITICAL)),
         _ if status.stale => Err(CliError::Exit(EXIT_UNKNOWN)),
         Some(Severity::Warning) => Err(CliError::Exit(EXIT_WARNING)),

@@ -116,7 +116,7 @@ fn cgroups(root: &Path) -> Finding {
     let unified = read_to_string(top.join("cgroup.controllers")).ok();
     // The hierarchy that has a controller.
     let mount = |name: &str| match &unified {
-        Some(all) => all.split_whitespace().any(|it| it == name).then(|| top.clone()),
+        Some(all) => all.split_whitespace().any(|word| word == name).then(|| top.clone()),
         None => Some(top.join(name)).filter(|dir| dir.join("cgroup.procs").exists()),
     };
     let any = unified.as_ref().map(|_| top.clone());

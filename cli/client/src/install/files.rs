@@ -143,7 +143,7 @@ impl Layout {
         let mut content = Vec::new();
         page.render(&mut content).map_err(CliError::io("render a manual page"))?;
         files.push(File { path: self.manuals().join(page.get_filename()), content });
-        let mut visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let mut visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
         visible.try_for_each(|inner| self.add_manuals(inner, files))
     }
 }

@@ -82,7 +82,8 @@ impl Unit {
 }
 
 pub(super) fn is_same_file(one: impl AsRef<Path>, other: impl AsRef<Path>) -> bool {
-    let identity = |path: &Path| std::fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    let identity =
+        |path: &Path| std::fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
     identity(one.as_ref()).is_some_and(|one| Some(one) == identity(other.as_ref()))
 }
 

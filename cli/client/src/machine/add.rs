@@ -43,7 +43,7 @@ pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
     // One login at a time, because ssh may ask questions.
     for destination in &args.destinations {
         match Machine::connect(destination, &destination.host).await {
-            Ok(machine) if machines.iter().any(|it| it.destination() == destination) => {
+            Ok(machine) if machines.iter().any(|machine| machine.destination() == destination) => {
                 drop(machine)
             }
             Ok(machine) => machines.push(machine),
@@ -147,7 +147,7 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
         let leader = wait_for("a leader", ELECTION_MAX, async || {
             let leader = cluster.nodes().await?.into_iter().find(is_leader);
             leader
-                .and_then(|it| it.manager_status)
+                .and_then(|leader| leader.manager_status)
                 .ok_or_else(|| CliError::refused("there is none"))
         })
         .await?;
@@ -200,14 +200,16 @@ async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> {
 }
 
 fn blocked_paths(check: &MeshCheck, added: &[Node]) -> Vec<String> {
-    let is_added = |node: &&NodeCheck| added.iter().any(|it| it.id == node.id);
+    let is_added = |node: &&NodeCheck| added.iter().any(|other| other.id == node.id);
     let mut blocked = Vec::new();
     for node in check.nodes.iter().filter(is_added) {
         if let Some(error) = &node.error {
             blocked.push(format!("UDP port 2378 of `{}` gives no answer: {error}", node.name));
             continue;
         }
-        for other in check.nodes.iter().filter(|it| it.id != node.id && it.state == "ready") {
+        for other in
+            check.nodes.iter().filter(|other| other.id != node.id && other.state == "ready")
+        {
             let peer = node.peers.iter().find(|peer| peer.id == other.id);
             if peer.is_none_or(|peer| peer.path == PeerPath::None || peer.suspect) {
                 let port = other.wire_guard.as_ref().map_or(0, |device| device.port);

@@ -42,7 +42,8 @@ pub(super) enum Found {
 impl Cluster {
     pub(super) async fn open(flags: &GlobalFlags) -> Result<Self> {
         let client = Client::new(flags)?;
-        let destination = client.dialer.host.strip_prefix("ssh://").and_then(|it| it.parse().ok());
+        let destination =
+            client.dialer.host.strip_prefix("ssh://").and_then(|rest| rest.parse().ok());
         match destination {
             Some(destination) => Self::through(&client, &destination).await,
             None => Self::at(client, None).await,
@@ -193,11 +194,13 @@ pub(super) fn name(node: &Node) -> String {
 }
 
 pub(super) fn is_reachable_manager(node: &Node) -> bool {
-    node.manager_status.as_ref().is_some_and(|it| it.reachability == Reachability::Reachable)
+    node.manager_status
+        .as_ref()
+        .is_some_and(|status| status.reachability == Reachability::Reachable)
 }
 
 pub(super) fn is_leader(node: &Node) -> bool {
-    node.manager_status.as_ref().is_some_and(|it| it.leader)
+    node.manager_status.as_ref().is_some_and(|status| status.leader)
 }
 
 fn how_to_label(node: &Node) -> String {

@@ -65,7 +65,8 @@ async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, 
     for (name, progress) in
         stream::iter(asked).buffered(REQUESTS_AT_ONCE_MAX).collect::<Vec<_>>().await
     {
-        let missing = progress.map(|it| it.desired_tasks.saturating_sub(it.ready_tasks))?;
+        let missing =
+            progress.map(|progress| progress.desired_tasks.saturating_sub(progress.ready_tasks))?;
         if missing > 0 {
             found.insert(format!("service `{name}` lacks replicas"), missing);
         }

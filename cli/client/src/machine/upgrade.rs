@@ -33,7 +33,8 @@ pub(super) async fn upgrade(flags: &GlobalFlags, args: &UpgradeArgs) -> Result<(
     let mut turns = Vec::new();
     for node in cluster.nodes().await? {
         let name = name(&node);
-        turns.extend(Turn::of(&cluster, node, &binaries).await.map_err(|it| failure(&name, &it))?);
+        turns
+            .extend(Turn::of(&cluster, node, &binaries).await.map_err(|err| failure(&name, &err))?);
     }
     // A bad binary does the least harm on a worker, and the leader changes only once if it comes last.
     turns.sort_by_key(|Turn { node, machine, .. }| {
@@ -86,7 +87,7 @@ impl<'a> Turn<'a> {
         machine.stage(binary).await?;
         let nodes = cluster.nodes().await?;
         // With one or two managers, a restart of a few seconds can't be avoided.
-        let is_silent = |it: &Node| it.manager_status.is_some() && !is_reachable_manager(it);
+        let is_silent = |node: &Node| node.manager_status.is_some() && !is_reachable_manager(node);
         if nodes.iter().any(is_silent)
             && let Some(loss) = quorum_loss(cluster, node).await?
         {

@@ -20,13 +20,13 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
         )
     };
     let services = loss.services.iter().filter_map(service);
-    let volumes = loss.volumes.iter().map(|it| volume(it, now));
+    let volumes = loss.volumes.iter().map(|other| volume(other, now));
     let mut lines: Vec<_> = [quorum].into_iter().chain(services).chain(volumes).collect();
     if lines.len() == 1 {
         lines.push("no service loses all replicas, and no volume has its data there".to_owned());
     }
     let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
-    let plans = loss.services.iter().map(|it| format!("\n{}", plan::service(it)));
+    let plans = loss.services.iter().map(|other| format!("\n{}", plan::service(other)));
     format!("If node {} dies:\n{lines}{}", escaped(&loss.node), plans.collect::<String>())
 }
 

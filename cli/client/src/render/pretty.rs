@@ -56,7 +56,7 @@ pub(crate) fn secret(secret: &Secret) -> String {
     sheet.line("ID:              ", &secret.id);
     sheet.line("Name:              ", &spec.name);
     sheet.pairs("Labels:", &spec.labels, " - ", "=");
-    sheet.line("Driver:            ", spec.driver.as_ref().map_or("", |it| &it.name));
+    sheet.line("Driver:            ", spec.driver.as_ref().map_or("", |driver| &driver.name));
     sheet.line("Created at:        ", &go_time(&secret.created_at));
     sheet.line("Updated at:        ", &go_time(&secret.updated_at));
     sheet.0
@@ -120,7 +120,10 @@ pub(crate) fn service(service: &Service, now: Timestamp) -> String {
     sheet.line("Name:\t\t", &spec.name);
     sheet.pairs("Labels:", &spec.labels, " ", "=");
     sheet.line("Service Mode:\t", crate::spec::mode::of(spec).0);
-    sheet.some(" Replicas:\t", &shown(spec.mode.replicated.as_ref().and_then(|it| it.replicas)));
+    sheet.some(
+        " Replicas:\t",
+        &shown(spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas)),
+    );
     if let Some(update) = &service.update_status {
         let ago = |at: &str| human::parse(at).map(|at| human::since(at, now) + " ago");
         let completed =
@@ -141,15 +144,15 @@ pub(crate) fn service(service: &Service, now: Timestamp) -> String {
         sheet.line("", "");
     }
     resources(&mut sheet, &task.resources.clone().unwrap_or_default());
-    sheet.some("Networks: ", &spaced(task.networks.iter().map(|it| &it.target)));
-    sheet.line("Endpoint Mode:\t", &shown(spec.endpoint_spec.as_ref().and_then(|it| it.mode)));
+    sheet.some("Networks: ", &spaced(task.networks.iter().map(|network| &network.target)));
+    sheet.line("Endpoint Mode:\t", &shown(spec.endpoint_spec.as_ref().and_then(|spec| spec.mode)));
     let ports = service.endpoint.ports.iter().map(|port| {
         let PortConfig { protocol, target_port: target, publish_mode: mode, .. } = port;
         let published = shown(Some(port.published_port).filter(|port| *port != 0));
         format!(" PublishedPort = {published}\n  Protocol = {protocol}\n  TargetPort = {target}\n  PublishMode = {mode}")
     });
     sheet.section("Ports:", ports.collect());
-    sheet.section("Routes:", spec.shoal.routes.iter().map(|it| format!(" {it}")).collect());
+    sheet.section("Routes:", spec.shoal.routes.iter().map(|route| format!(" {route}")).collect());
     if let Some(check) = &task.container_spec.healthcheck {
         sheet.line(" Healthcheck:\n  Interval = ", &go_duration(check.interval));
         sheet.line("  Retries = ", &check.retries.to_string());
@@ -174,8 +177,10 @@ fn update_config(sheet: &mut Sheet, (name, order): (&str, &str), config: &Option
 }
 
 fn placement(sheet: &mut Sheet, placement: &Placement) {
-    let spread =
-        placement.preferences.iter().map(|it| format!("spread={}", it.spread.spread_descriptor));
+    let spread = placement
+        .preferences
+        .iter()
+        .map(|preference| format!("spread={}", preference.spread.spread_descriptor));
     sheet.line("Placement:", "");
     for (head, list) in
         [(" Constraints:\t", &placement.constraints), (" Preferences:   ", &spread.collect())]
@@ -203,16 +208,20 @@ fn container(sheet: &mut Sheet, spec: &ContainerSpec) {
         capabilities.map(|(verb, names)| format!(" {verb}: {}", names.join(", "))).collect(),
     );
     sheet.pairs("SysCtls:", &spec.sysctls, " ", ": ");
-    let ulimits = spec.ulimits.iter().map(|it| format!(" {}: {}:{}", it.name, it.soft, it.hard));
+    let ulimits = spec
+        .ulimits
+        .iter()
+        .map(|ulimit| format!(" {}: {}:{}", ulimit.name, ulimit.soft, ulimit.hard));
     sheet.section("Ulimits:", ulimits.collect());
     let placed = |target: &str, source: &str| format!(" Target:\t{target}\n  Source:\t{source}");
-    let mounts = spec.mounts.iter().map(|it| {
-        let place = placed(&it.target, &it.source);
-        format!("{place}\n  ReadOnly:\t{}\n  Type:\t\t{}", it.read_only, shown(it.kind))
+    let mounts = spec.mounts.iter().map(|mount| {
+        let place = placed(&mount.target, &mount.source);
+        format!("{place}\n  ReadOnly:\t{}\n  Type:\t\t{}", mount.read_only, shown(mount.kind))
     });
     sheet.section("Mounts:", mounts.collect());
     for (title, files) in [("Configs:", &spec.configs), ("Secrets:", &spec.secrets)] {
-        sheet.section(title, files.iter().map(|it| placed(&it.file.name, &it.name)).collect());
+        sheet
+            .section(title, files.iter().map(|file| placed(&file.file.name, &file.name)).collect());
     }
 }
 
@@ -233,7 +242,7 @@ fn resources(sheet: &mut Sheet, resources: &ResourceRequirements) {
 
 /// An absent value is the empty text.
 fn shown(value: Option<impl ToString>) -> String {
-    value.map(|it| it.to_string()).unwrap_or_default()
+    value.map(|value| value.to_string()).unwrap_or_default()
 }
 
 /// Each word with a blank behind it.

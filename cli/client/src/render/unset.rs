@@ -84,7 +84,7 @@ fn fill_in(value: &mut Value, holder: &str, named: &[String], printed: &[&str]) 
     for (name, field) in fields.iter_mut() {
         fill_in(field, name, named, printed);
     }
-    let own = FIELDS.iter().filter(|(holders, ..)| holders.split(' ').any(|it| it == holder));
+    let own = FIELDS.iter().filter(|(holders, ..)| holders.split(' ').any(|part| part == holder));
     for (_, kind, names) in own {
         for name in names.split(' ') {
             let uses = named.iter().filter(|it| *it == name).count();

@@ -75,17 +75,17 @@ pub(crate) struct Sample {
 impl From<wire::NodeUsage> for NodeUsage {
     fn from(wire::NodeUsage { id, name, state, reading, error }: wire::NodeUsage) -> Self {
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
-        let sample = |it: wire::ContainerUsage| Sample {
-            id: it.id,
-            name: it.name,
-            service: it.service,
-            read_ns: signed(it.read_ns),
-            cpu_ns: signed(it.cpu_ns),
-            memory_bytes: signed(it.memory_bytes),
-            memory_limit_bytes: signed(it.memory_limit_bytes),
-            net_bytes: it.net_bytes.map(signed),
-            block_bytes: it.block_bytes.map(signed),
-            pids: signed(it.pids),
+        let sample = |container_usage: wire::ContainerUsage| Sample {
+            id: container_usage.id,
+            name: container_usage.name,
+            service: container_usage.service,
+            read_ns: signed(container_usage.read_ns),
+            cpu_ns: signed(container_usage.cpu_ns),
+            memory_bytes: signed(container_usage.memory_bytes),
+            memory_limit_bytes: signed(container_usage.memory_limit_bytes),
+            net_bytes: container_usage.net_bytes.map(signed),
+            block_bytes: container_usage.block_bytes.map(signed),
+            pids: signed(container_usage.pids),
             ..Sample::default()
         };
         let reading = reading.unwrap_or_default();

@@ -64,7 +64,7 @@ pub(crate) fn row(volume: &Volume, now: Timestamp) -> Value {
 }
 
 fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
-    let last = volume.last_backup.as_ref().and_then(|it| human::parse(&it.at));
+    let last = volume.last_backup.as_ref().and_then(|backup| human::parse(&backup.at));
     let last = last.map(|at| format!("{} ago", age(now.since(at).as_secs())));
     let failed = volume.failed_backup.as_ref().map(|_| "last try failed");
     let news = volume.running_backup.as_ref().map(|_| "running").or(failed);
@@ -122,17 +122,17 @@ fn copies(volume: &Volume) -> Vec<String> {
 
 /// The number of standby copies that have no node.
 pub(crate) fn missing_copies(volume: &Volume) -> usize {
-    let wanted = volume.policy.copies.as_ref().map_or(0, |it| usize::from(it.count));
+    let wanted = volume.policy.copies.as_ref().map_or(0, |copies| usize::from(copies.count));
     wanted.saturating_sub(volume.copies.len())
 }
 
 fn status(volume: &Volume) -> Vec<String> {
     let node = volume.node_state.filter(|state| *state != HolderState::Ready);
-    let operation = volume
-        .operation
-        .as_ref()
-        .map(|it| format!("{} to {}: {}", word(&it.kind), it.node, word(&it.step)));
-    let fails_over = volume.policy.copies.as_ref().is_some_and(|it| it.failover_within_ms > 0);
+    let operation = volume.operation.as_ref().map(|operation| {
+        format!("{} to {}: {}", word(&operation.kind), operation.node, word(&operation.step))
+    });
+    let fails_over =
+        volume.policy.copies.as_ref().is_some_and(|copies| copies.failover_within_ms > 0);
     let armed = if volume.failover_armed { "failover armed" } else { "failover not armed" };
     let parts = [
         node.map(|state| format!("node {}", word(&state))),
@@ -144,7 +144,7 @@ fn status(volume: &Volume) -> Vec<String> {
         volume.policy.apart.then(|| "apart".to_owned()),
         volume.shortages.first().map(|_| "short of room".to_owned()),
         fails_over.then(|| armed.to_owned()),
-        volume.former.iter().any(|it| it.kept).then(|| "data set aside".to_owned()),
+        volume.former.iter().any(|former| former.kept).then(|| "data set aside".to_owned()),
     ];
     parts.into_iter().flatten().collect()
 }
@@ -157,9 +157,11 @@ fn failed_to_make(volume: &Volume) -> Option<&str> {
 
 /// What does not fit into a volume's row.
 pub(crate) fn notes(volume: &Volume) -> Vec<String> {
-    let failed =
-        volume.failed_backup.iter().map(|it| format!("its last backup failed: {}", it.reason));
-    let warned = volume.last_backup.iter().filter_map(|it| it.warning.clone());
+    let failed = volume
+        .failed_backup
+        .iter()
+        .map(|backup| format!("its last backup failed: {}", backup.reason));
+    let warned = volume.last_backup.iter().filter_map(|backup| backup.warning.clone());
     let empty = failed_to_make(volume).map(|why| format!("it has no data: {why}"));
     let rehearsal = volume.failed_rehearsal.iter();
     let unproved =
@@ -167,8 +169,8 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
     let troubles = failed.chain(warned).chain(unproved).chain(empty);
     let troubles = troubles.chain(problems(volume)).chain(not_armed(volume));
     let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
-    let kept = volume.former.iter().filter(|it| it.kept && it.name.is_none());
-    troubles.chain(kept.map(|it| set_aside(volume, it))).collect()
+    let kept = volume.former.iter().filter(|former| former.kept && former.name.is_none());
+    troubles.chain(kept.map(|former| set_aside(volume, former))).collect()
 }
 
 /// Why a volume is not as its policy asks.

@@ -105,7 +105,8 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
     let (unmasked, security): (Vec<_>, Vec<_>) =
         flags.security_opt.iter().cloned().partition(|option| option == "systempaths=unconfined");
     let system_paths = (!unmasked.is_empty()).then(Vec::new);
-    if let Some(mode) = flags.cgroupns.as_deref().filter(|it| !["", "host", "private"].contains(it))
+    if let Some(mode) =
+        flags.cgroupns.as_deref().filter(|cgroupns| !["", "host", "private"].contains(cgroupns))
     {
         return Err(parse::invalid("--cgroupns", mode, "expected host or private"));
     }

@@ -117,7 +117,7 @@ mod tests {
     }
 
     fn targets(spec: &ServiceSpec) -> Vec<&str> {
-        spec.task_template.networks.iter().map(|it| it.target.as_str()).collect()
+        spec.task_template.networks.iter().map(|network| network.target.as_str()).collect()
     }
 
     /// The settings of Shoal's own, as Docker's client would see them.

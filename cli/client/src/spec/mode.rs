@@ -41,9 +41,10 @@ pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
         ServiceMode { replicated_job: Some(job), .. } => {
             ("Replicated Job", job.total_completions.or(Some(1)))
         }
-        ServiceMode { replicated, .. } => {
-            ("Replicated", replicated.as_ref().and_then(|it| it.replicas).or(Some(1)))
-        }
+        ServiceMode { replicated, .. } => (
+            "Replicated",
+            replicated.as_ref().and_then(|replicated| replicated.replicas).or(Some(1)),
+        ),
     }
 }
 
@@ -106,7 +107,7 @@ fn apply_config(
     words: [&Option<String>; 4],
     (parallelism, ratio): (Option<u64>, Option<f64>),
 ) -> Result<()> {
-    if words.iter().all(|it| it.is_none()) && parallelism.is_none() && ratio.is_none() {
+    if words.iter().all(|word| word.is_none()) && parallelism.is_none() && ratio.is_none() {
         return Ok(());
     }
     let [delay, monitor, failure_action, order] = words;
@@ -116,8 +117,10 @@ fn apply_config(
     set(&mut config.delay, given(&format!("{prefix}-delay"), delay, parse::nanos)?);
     set(&mut config.monitor, given(&format!("{prefix}-monitor"), monitor, parse::nanos)?);
     // The command line has checked these words.
-    config.failure_action =
-        failure_action.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.failure_action);
-    config.order = order.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.order);
+    config.failure_action = failure_action
+        .as_ref()
+        .and_then(|action| action.parse().ok())
+        .unwrap_or(config.failure_action);
+    config.order = order.as_ref().and_then(|order| order.parse().ok()).unwrap_or(config.order);
     Ok(())
 }

@@ -18,7 +18,7 @@ type Names = Vec<String>;
 /// Removes what the `-rm` flags of an update name. `ids` has every network that they name.
 pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
     Flag("--device-rm", &args.device_rm).remove(&mut spec.shoal.devices, |it| device_names(it))?;
-    let names = |it: &Affinity| vec![it.to_string(), it.service.clone()];
+    let names = |affinity: &Affinity| vec![affinity.to_string(), affinity.service.clone()];
     Flag("--near-rm", &args.near_rm).remove(&mut spec.shoal.near, names)?;
     Flag("--apart-rm", &args.apart_rm).remove(&mut spec.shoal.apart, names)?;
     Flag("--label-rm", &args.label_rm).remove_labels(spec, |spec| &mut spec.labels)?;
@@ -83,7 +83,8 @@ impl Flag<'_> {
         let mut gone = vec![false; all.len()];
         for text in self.1 {
             let name = spelled(text)?;
-            let rank = |names: &Names| names.iter().position(|it| *it == name && !it.is_empty());
+            let rank =
+                |names: &Names| names.iter().position(|other| *other == name && !other.is_empty());
             match all.iter().filter_map(rank).min() {
                 None => self.matches_nothing(text, all.iter().filter_map(|names| names.first()))?,
                 best => gone.iter_mut().zip(&all).for_each(|(gone, it)| *gone |= rank(it) == best),
@@ -147,14 +148,14 @@ fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
             ]
         },
     )?;
-    let reserved = task.resources.as_mut().map(|it| &mut it.reservations);
+    let reserved = task.resources.as_mut().map(|resources| &mut resources.reservations);
     let mut none = Vec::new();
-    let generic = reserved.map_or(&mut none, |it| &mut it.generic_resources);
+    let generic = reserved.map_or(&mut none, |reserved| &mut reserved.generic_resources);
     Flag("--generic-resource-rm", &args.generic_resource_rm).remove(generic, |it| {
         let discrete = it.discrete_resource_spec.clone();
         let named = it.named_resource_spec.clone();
-        let discrete = discrete.map(|it| format!("{}={}", it.kind, it.value));
-        let named = named.map(|it| format!("{}={}", it.kind, it.value));
+        let discrete = discrete.map(|spec| format!("{}={}", spec.kind, spec.value));
+        let named = named.map(|spec| format!("{}={}", spec.kind, spec.value));
         key_and_whole(&discrete.or(named).unwrap_or_default(), '=')
     })
 }

@@ -25,7 +25,8 @@ pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)>
             _ => return Err(invalid("expected one source, and target, uid, gid or mode")),
         }
     }
-    let source = source.filter(|it| !it.is_empty()).ok_or_else(|| invalid("source is required"))?;
+    let source =
+        source.filter(|source| !source.is_empty()).ok_or_else(|| invalid("source is required"))?;
     file.name = target.unwrap_or_else(|| source.clone());
     Ok((source, file))
 }

@@ -137,7 +137,9 @@ fn add_generic_resources(task: &mut TaskSpec, add: &[String]) -> Result<()> {
         let (kind, count) =
             read.ok_or_else(|| parse::invalid("--generic-resource", text, "expected KIND=COUNT"))?;
         let all = &mut task.resources.get_or_insert_default().reservations.generic_resources;
-        all.retain(|entry| entry.discrete_resource_spec.as_ref().is_none_or(|it| it.kind != kind));
+        all.retain(|entry| {
+            entry.discrete_resource_spec.as_ref().is_none_or(|spec| spec.kind != kind)
+        });
         all.push(GenericResource::discrete(kind, count));
     }
     Ok(())
@@ -315,7 +317,10 @@ pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> R
     }
     // A setting of the check undoes an earlier `--no-healthcheck`.
     if flags.health_retries.is_some() || durations.iter().any(|(_, text)| text.is_some()) {
-        check.iter_mut().filter(|it| it.test == ["NONE"]).for_each(|it| it.test.clear());
+        check
+            .iter_mut()
+            .filter(|health_config| health_config.test == ["NONE"])
+            .for_each(|health_config| health_config.test.clear());
     }
     Ok(())
 }

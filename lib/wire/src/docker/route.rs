@@ -97,7 +97,8 @@ impl Route {
     pub fn set(&mut self, option: &str, value: Option<&str>) -> Result<(), RouteError> {
         let wrong = |expected| RouteError::Value { option: option.to_owned(), expected };
         // An empty value may be a variable that is not set, and must not switch a protection off.
-        let text = |expected| value.filter(|it| !it.is_empty()).ok_or_else(|| wrong(expected));
+        let text =
+            |expected| value.filter(|value| !value.is_empty()).ok_or_else(|| wrong(expected));
         match option {
             "strip-prefix" => {
                 self.strip_prefix =
@@ -110,7 +111,7 @@ impl Route {
             "forward-auth" => self.forward_auth = Some(text("SERVICE:PORT[/PATH]")?.to_owned()),
             "auth-header" => self.auth_headers.push(text("the name of a header")?.to_owned()),
             "header" => {
-                let pair = value.and_then(|it| it.split_once(':'));
+                let pair = value.and_then(|value| value.split_once(':'));
                 let (name, value) = pair.ok_or_else(|| wrong("NAME:VALUE"))?;
                 self.headers.insert(name.trim().to_owned(), value.trim().to_owned());
             }
@@ -130,7 +131,8 @@ impl Route {
 
     /// The options that are set, each as `OPTION[=VALUE]`.
     pub fn options(&self) -> Vec<String> {
-        let one = |option: &str, value: Option<String>| value.map(|it| format!("{option}={it}"));
+        let one =
+            |option: &str, value: Option<String>| value.map(|value| format!("{option}={value}"));
         let single = [
             self.strip_prefix.then(|| "strip-prefix".to_owned()),
             (self.protocol != RouteProtocol::Http).then(|| format!("protocol={}", self.protocol)),

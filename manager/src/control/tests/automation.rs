@@ -301,8 +301,9 @@ async fn what_can_not_be_scaled_or_followed_is_refused() {
         (untagged, Some("no tag to follow")),
     ] {
         let message = World::new().create(spec).await.err().map(|err| err.message);
-        let fits = refusal
-            .map_or(message.is_none(), |it| message.as_ref().is_some_and(|text| text.contains(it)));
+        let fits = refusal.map_or(message.is_none(), |refusal| {
+            message.as_ref().is_some_and(|text| text.contains(refusal))
+        });
         assert!(fits, "{refusal:?}: {message:?}");
     }
 }

@@ -21,7 +21,7 @@ async fn only_needed_revisions_are_kept_and_none_is_shown() {
     let secret = stored(&world);
     let service = world.service().await.service;
     let data =
-        service.specs().map(|it| secret.revision(it.task.revision_of(ID).unwrap()).data.0[0]);
+        service.specs().map(|spec| secret.revision(spec.task.revision_of(ID).unwrap()).data.0[0]);
     assert_eq!((data.collect(), secret.older.len()), (vec![4, 3, 1], 2));
     let shown = world.ask(LIST).await.unwrap().remove(0);
     assert!(shown.newest.data.0.is_empty() && shown.older.is_empty());

@@ -20,7 +20,8 @@ async fn abort_finds_the_last_completed_version_behind_any_number_of_unfinished_
     }
     next.mode = ServiceMode::Replicated { replicas: 7 };
     world.update(next.clone(), false).await.unwrap();
-    let numbers: Vec<_> = world.service().await.service.versions().map(|it| it.number).collect();
+    let numbers: Vec<_> =
+        world.service().await.service.versions().map(|version| version.number).collect();
     assert_eq!(numbers, [1, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29]);
     let fallback = world.service().await.service.fallback_spec();
     let service = steer_twice(&world, Steering::Abort).await;

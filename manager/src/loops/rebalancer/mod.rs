@@ -85,7 +85,8 @@ impl Rebalancer {
         pass: &mut Pass,
     ) {
         let led_for = now.elapsed.saturating_sub(*self.led_since.get_or_insert(now.elapsed));
-        if let Some(service) = state.services_moving().find(|it| self.concerns(state, it)) {
+        if let Some(service) = state.services_moving().find(|service| self.concerns(state, service))
+        {
             self.sweep = None;
             let led_for = self.focus.is_none().then_some(led_for);
             return moves::advance(state, service, now, led_for, pass);
@@ -115,7 +116,7 @@ impl Rebalancer {
 
     fn concerns(&self, state: &State, service: &Service) -> bool {
         self.focus.as_ref().is_none_or(|focus| {
-            let others = state.relations(service).into_iter().filter_map(|it| it.other);
+            let others = state.relations(service).into_iter().filter_map(|relation| relation.other);
             others.chain([service.id]).any(|id| focus.contains(&id))
         })
     }
@@ -131,11 +132,15 @@ impl Rebalancer {
         (self.is_stale, self.swept_at, self.alarm) = (false, Some(now), None);
         // A rule binds the service that it names too, whose tasks may be the only ones that can move.
         let named = |service: &Service| {
-            let rules = state.relations(service).into_iter().filter(|it| it.is_rule());
-            rules.filter(|it| !it.is_near()).filter_map(|it| it.other).chain([service.id])
+            let rules = state.relations(service).into_iter().filter(|relation| relation.is_rule());
+            rules
+                .filter(|relation| !relation.is_near())
+                .filter_map(|rule| rule.other)
+                .chain([service.id])
         };
-        let mut all: BTreeSet<_> = state.services_levelled().flat_map(|it| named(it)).collect();
-        all.retain(|id| state.service(*id).is_some_and(|it| self.concerns(state, it)));
+        let mut all: BTreeSet<_> =
+            state.services_levelled().flat_map(|service| named(service)).collect();
+        all.retain(|id| state.service(*id).is_some_and(|service| self.concerns(state, service)));
         self.uneven_since.retain(|id, _| all.contains(id));
         Some(Sweep { left: all.into_iter().collect(), ..Sweep::default() })
     }
@@ -153,7 +158,8 @@ impl Rebalancer {
             Finding::Level => return,
             Finding::Later(wait) => Some(wait),
             Finding::Now(relief) => {
-                let has_rule = service.spec.affinities.iter().any(|it| !it.is_preference);
+                let has_rule =
+                    service.spec.affinities.iter().any(|affinity| !affinity.is_preference);
                 sweep.best = sweep.best.max(Some(((relief.gain, has_rule), service.id)));
                 None
             }

@@ -58,7 +58,7 @@ pub(super) fn advance(
     let Some(current) = service.rebalance.current else { return };
     let old = state.task(current.old);
     let new = state.task(current.new);
-    let new = new.filter(|it| it.desired == TaskState::Running);
+    let new = new.filter(|task| task.desired == TaskState::Running);
     let stop = |task_id| StoreAction::SetDesired { task_id, desired: TaskState::Shutdown };
     let ended = |moved| {
         let moved = service.rebalance.moved.saturating_add(moved);
@@ -66,12 +66,13 @@ pub(super) fn advance(
     };
     if state.move_on_trial(service).is_none() {
         // The old task was stopped, by this move or by anything else. The orchestrator is in charge of the slot again.
-        if !old.is_some_and(|it| holds_node(it) && !is_on_down_node(state, it)) {
+        if !old.is_some_and(|task| holds_node(task) && !is_on_down_node(state, task)) {
             pass.actions.push(ended(new.is_some().into()));
         }
         return;
     }
-    let Some(new) = new.filter(|it| !is_updating(service) && is_current(state, service, it)) else {
+    let Some(new) = new.filter(|task| !is_updating(service) && is_current(state, service, task))
+    else {
         return pass.actions.extend([ended(0), stop(current.new)]);
     };
     match proof_left(state, service, new, now.wall, led_for) {

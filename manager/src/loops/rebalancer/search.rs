@@ -92,7 +92,8 @@ pub(super) fn movable<'a>(
 ) -> impl Iterator<Item = &'a Task> {
     let is_alone =
         move |task: &Task| state.tasks_beside(task).all(|other| other.desired > TaskState::Running);
-    let has_data = |task: &Task| task.status.container.as_ref().is_some_and(|it| it.has_volumes);
+    let has_data =
+        |task: &Task| task.status.container.as_ref().is_some_and(|container| container.has_volumes);
     let tasks =
         state.tasks_by_service(service.id).map(|task| &**task).filter(move |it| !has_data(it));
     tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))
@@ -100,15 +101,19 @@ pub(super) fn movable<'a>(
 
 /// Whether an update or a canary is replacing the service's tasks.
 pub(crate) fn is_updating(service: &Service) -> bool {
-    service.update_status.as_ref().is_some_and(|it| it.state.is_moving() || it.state.is_paused())
+    service
+        .update_status
+        .as_ref()
+        .is_some_and(|status| status.state.is_moving() || status.state.is_paused())
 }
 
 /// The failed move that holds back the next one. A request forgets it.
 pub(crate) fn recent_failure(service: &Service, now: Timestamp) -> Option<&FailedMove> {
-    service.rebalance.failure.as_ref().filter(|it| now.since(it.at) < RETRY_AFTER)
+    service.rebalance.failure.as_ref().filter(|failure| now.since(failure.at) < RETRY_AFTER)
 }
 
 /// For how much longer a failed move holds back the next one.
 pub(super) fn back_off(service: &Service, now: Timestamp) -> Option<Duration> {
-    recent_failure(service, now).map(|it| RETRY_AFTER.saturating_sub(now.since(it.at)))
+    recent_failure(service, now)
+        .map(|failed_move| RETRY_AFTER.saturating_sub(now.since(failed_move.at)))
 }

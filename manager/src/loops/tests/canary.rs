@@ -62,7 +62,7 @@ fn counts(world: &World) -> (usize, usize) {
 /// How many tasks the virtual address leads to.
 fn behind_address(world: &World) -> usize {
     let view = netfeed::view(&world.state, world.node("a"));
-    view.endpoints.values().filter(|it| it.in_rotation || it.last_resort).count()
+    view.endpoints.values().filter(|endpoint| endpoint.in_rotation || endpoint.last_resort).count()
 }
 
 fn phase(world: &World) -> Phase {

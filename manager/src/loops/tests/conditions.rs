@@ -33,8 +33,9 @@ fn check(script: &str) -> World {
     for line in lines {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["!", ref expected @ ..] => {
-                let show =
-                    |it: Condition| format!("{}:{}:{}", it.kind, it.name, it.severity.as_str());
+                let show = |condition: Condition| {
+                    format!("{}:{}:{}", condition.kind, condition.name, condition.severity.as_str())
+                };
                 let shown: Vec<_> = conditions(&world).into_iter().map(show).collect();
                 assert_eq!(shown, expected, "{:#?} in {script}", conditions(&world));
             }
@@ -69,7 +70,8 @@ fn check(script: &str) -> World {
 
 /// All but the notice that nearly every volume of these scripts has.
 fn conditions(world: &World) -> Vec<Condition> {
-    let mut all: Vec<_> = world.state.conditions().map(|it| Condition::clone(it)).collect();
+    let mut all: Vec<_> =
+        world.state.conditions().map(|condition| Condition::clone(condition)).collect();
     all.retain(|condition| condition.kind != ConditionKind::NotBackedUp);
     Condition::sort(&mut all);
     all
@@ -92,7 +94,7 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
         ["suspects", node, ref peers @ ..] => {
             memory
                 .suspects
-                .insert(world.node(node), peers.iter().map(|it| world.node(it)).collect());
+                .insert(world.node(node), peers.iter().map(|peer| world.node(peer)).collect());
         }
         ["starved", name] => world.change_node(name, |node| {
             node.description.as_mut().unwrap().is_short_of_memory = true;

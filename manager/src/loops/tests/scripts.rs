@@ -156,7 +156,7 @@ fn refused(world: &World, name: &str, text: &str) {
 }
 
 fn networks(world: &World, options: &[&str]) -> Vec<NetworkAttachment> {
-    let names = options.iter().filter_map(|it| it.strip_prefix("net="));
+    let names = options.iter().filter_map(|option| option.strip_prefix("net="));
     let places = names
         .map(|name| NetworkAttachment { network_id: world.network(name), aliases: Vec::new() });
     places.collect()

@@ -220,7 +220,7 @@ fn hold_db(world: &mut World, version: &str) {
 }
 
 fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
-    let follows = world.state.stack_by_name("shop").map(|it| it.current.deployment_id);
+    let follows = world.state.stack_by_name("shop").map(|stack| stack.current.deployment_id);
     let id = DeploymentId::from_bits(world.state.version().0.into());
     let name = "shop".to_owned();
     let ids = Arc::new(CountingIds::after(1 << 40));
@@ -300,6 +300,6 @@ fn web(world: &World) -> Vec<String> {
 fn stages(world: &World) -> String {
     let stack = world.state.stack_by_name("shop").unwrap();
     let stages: Vec<_> =
-        stack.deployment.members.iter().map(|it| format!("{:?}", it.stage)).collect();
+        stack.deployment.members.iter().map(|member| format!("{:?}", member.stage)).collect();
     format!("{:?} {}", stack.current.state, stages.join(" "))
 }

@@ -63,7 +63,7 @@ impl World {
         for volume in state.volumes() {
             for (node_id, as_of) in volume.whole_copies() {
                 let copy =
-                    self.volume_agents.disks.get(&(node_id, volume.id)).and_then(|it| it.copy);
+                    self.volume_agents.disks.get(&(node_id, volume.id)).and_then(|disk| disk.copy);
                 assert!(
                     copy.is_some_and(|(at, _)| at >= as_of),
                     "a copy is older than it is said to be"
@@ -86,13 +86,13 @@ impl World {
     fn keep(&mut self, node_id: NodeId, volume: &Volume) -> VolumeReport {
         let mut disk =
             self.volume_agents.disks.get(&(node_id, volume.id)).cloned().unwrap_or_default();
-        let own = volume.status.operation.as_ref().filter(|it| it.target == node_id);
-        disk.staged.take_if(|(id, _)| own.is_none_or(|it| it.id != *id));
+        let own = volume.status.operation.as_ref().filter(|operation| operation.target == node_id);
+        disk.staged.take_if(|(id, _)| own.is_none_or(|operation| operation.id != *id));
         disk.aside.extend(disk.live.take_if(|(epoch, _)| *epoch < volume.epoch).map(|it| it.0));
         let progress = own
             .and_then(|operation| Some((operation.id, self.stage(&mut disk, volume, operation)?)));
-        let is_standby = volume.status.copies.iter().any(|it| it.node_id == node_id);
-        let every = volume.policy.copies.as_ref().map_or(Duration::ZERO, |it| it.every);
+        let is_standby = volume.status.copies.iter().any(|copy| copy.node_id == node_id);
+        let every = volume.policy.copies.as_ref().map_or(Duration::ZERO, |copies| copies.every);
         if !is_standby {
             (disk.copy, disk.parent) = (None, None);
         } else if disk.copy.is_none_or(|(at, _)| round(at, every) != round(self.wall(), every))
@@ -104,7 +104,7 @@ impl World {
         let copy_snapshots =
             disk.copy.iter().chain(&disk.parent).map(|(at, _)| snapshot_id(*at)).collect();
         let mut former = Vec::new();
-        for data in volume.status.former.iter().filter(|it| it.node_id == node_id) {
+        for data in volume.status.former.iter().filter(|former| former.node_id == node_id) {
             if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
                 assert!(
                     self.volume_agents.written_in[&volume.id] > data.epoch,
@@ -195,10 +195,12 @@ impl World {
         });
         let sound = CheckVerdict { share: Share::after(None, 1), damage: None };
         let check = volume.status.backups.checks.wanted.map(|id| (id, Ok(sound)));
-        let mut running =
-            self.state.volume_tasks(volume.id).filter(|it| self.containers.contains_key(&it.id));
-        let is_fenced =
-            volume.failover_within().is_some() && running.all(|it| self.fenced.contains(&it.id));
+        let mut running = self
+            .state
+            .volume_tasks(volume.id)
+            .filter(|task| self.containers.contains_key(&task.id));
+        let is_fenced = volume.failover_within().is_some()
+            && running.all(|task| self.fenced.contains(&task.id));
         Held {
             layout: disk.layout,
             size_bytes: Some(row),

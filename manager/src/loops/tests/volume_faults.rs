@@ -77,8 +77,8 @@ fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
             after.epoch >= before.epoch
                 && (after.node_id == before.node_id || after.epoch > before.epoch)
         );
-        seen.extend(after.status.last_operation.map(|it| match it.source {
-            _ if it.error.is_some() => "given up",
+        seen.extend(after.status.last_operation.map(|operation| match operation.source {
+            _ if operation.error.is_some() => "given up",
             Source::Holder => "move",
             Source::Copy => "failover",
             Source::Backup { .. } => "restore",
@@ -105,7 +105,7 @@ fn choose(world: &World, volume: &Volume, random: &mut StdRng) -> String {
         .status
         .operation
         .as_ref()
-        .map_or(any.to_owned(), |it| world.state.node_name(it.target));
+        .map_or(any.to_owned(), |operation| world.state.node_name(operation.target));
     let line = STEPS.choose(random).unwrap().replace('N', any).replace('T', &target);
     line.replace('H', &world.state.node_name(volume.node_id))
 }

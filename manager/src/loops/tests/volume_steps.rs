@@ -160,7 +160,9 @@ pub(super) fn find(world: &World, text: &str) -> Volume {
         text.split_once('@').map_or((text, None), |(name, node)| (name, Some(world.node(node))));
     let mut volumes = world.state.volumes();
     Volume::clone(
-        volumes.find(|it| it.name == name && node.is_none_or(|id| id == it.node_id)).unwrap(),
+        volumes
+            .find(|volume| volume.name == name && node.is_none_or(|id| id == volume.node_id))
+            .unwrap(),
     )
 }
 
@@ -170,16 +172,17 @@ pub(super) fn show(world: &World, name: &str) -> String {
     let node = |id| world.state.node_name(id);
     let open = |is_done| if is_done { "" } else { "?" };
     let mut words = vec![format!("{}/{epoch}", node(node_id))];
-    words.extend(status.operation.map(|it| format!("{:?}", it.step)));
+    words.extend(status.operation.map(|operation| format!("{:?}", operation.step)));
     words.extend(
-        status.copies.iter().map(|it| format!("+{}{}", node(it.node_id), open(it.as_of.is_some()))),
+        status
+            .copies
+            .iter()
+            .map(|copy| format!("+{}{}", node(copy.node_id), open(copy.as_of.is_some()))),
     );
     let former = status.former.iter();
-    words.extend(
-        former.map(|it| {
-            format!("-{}:{:?}{}", node(it.node_id), it.fate, open(it.aside_as.is_some()))
-        }),
-    );
+    words.extend(former.map(|former| {
+        format!("-{}:{:?}{}", node(former.node_id), former.fate, open(former.aside_as.is_some()))
+    }));
     words.extend(status.is_failover_armed.then(|| "armed".to_owned()));
     words.join(" ")
 }

@@ -141,7 +141,7 @@ impl World {
             self.deployer.note(change, &self.state);
             self.allocator.note(change, &self.state);
             self.volumes.note(change, &self.state);
-            self.conditions.iter_mut().for_each(|it| it.note(change, &self.state));
+            self.conditions.iter_mut().for_each(|condition| condition.note(change, &self.state));
             let is_condition = matches!(change.key, ObjectKey::Condition(kind, _) if kind != ConditionKind::NotBackedUp);
             self.conditions_begun += usize::from(is_condition && change.before.is_none());
         }
@@ -184,7 +184,10 @@ impl World {
             self.propose(plan.actions);
             let plan = self.volumes.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
-            let plan = self.conditions.as_mut().map(|it| it.plan(&self.state, moment, &self.ids));
+            let plan = self
+                .conditions
+                .as_mut()
+                .map(|conditions| conditions.plan(&self.state, moment, &self.ids));
             self.propose(plan.unwrap_or_default().actions);
             let reports = self.agents();
             self.propose(reports);
@@ -245,7 +248,7 @@ impl World {
         // A host stops the tasks that are not assigned to run on it.
         self.containers.retain(|task_id, node_id| {
             hosts.get(node_id) != Some(&Host::Up)
-                || state.task(*task_id).is_some_and(|it| holds_node(it))
+                || state.task(*task_id).is_some_and(|task| holds_node(task))
         });
         reports
     }
@@ -511,7 +514,7 @@ impl World {
     }
 
     pub(super) fn detach(&mut self, name: &str) {
-        let found = self.state.attachments().find(|it| it.name == name);
+        let found = self.state.attachments().find(|attachment| attachment.name == name);
         let key = ObjectKey::Attachment(found.unwrap().container_id);
         self.apply(vec![StoreAction::Remove { key, version: None }]);
     }

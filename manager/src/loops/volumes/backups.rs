@@ -108,7 +108,8 @@ pub(super) fn outcome<T: Clone>(
         return Some(Err(ReportedError::of(&err)));
     }
     let holder = inputs.state.node_name(volume.node_id);
-    let lacks_data = inputs.report(volume, volume.node_id).is_some_and(|it| it.held.is_none());
+    let lacks_data =
+        inputs.report(volume, volume.node_id).is_some_and(|report| report.held.is_none());
     if lacks_data && volume.status.operation.is_none() {
         return Some(Err(ReportedError::new(format!(
             "node `{holder}` does not have the volume's data"

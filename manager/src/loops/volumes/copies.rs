@@ -52,7 +52,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
         volume.status.problem = None;
         return;
     }
-    let count = volume.policy.copies.as_ref().map_or(0, |it| usize::from(it.count));
+    let count = volume.policy.copies.as_ref().map_or(0, |copies| usize::from(copies.count));
     let is_held = inputs.held(volume).is_some() && !volume.status.awaits_data;
     let Some(holder) = inputs.state.ready_node(volume.node_id).filter(|_| is_held) else { return };
     let done = match volume.status.layout {
@@ -73,7 +73,7 @@ fn convert(
 ) -> Result<(), CopiesProblem> {
     check_layout(volume, holder)?;
     if let Some(last) =
-        volume.status.last_operation.as_ref().filter(|it| it.source == Source::Holder)
+        volume.status.last_operation.as_ref().filter(|operation| operation.source == Source::Holder)
     {
         let wait =
             if last.stopped_for.is_zero() { CONVERSION_RETRY } else { CONVERSION_RETRY_AFTER_STOP };
@@ -210,5 +210,8 @@ fn services<'a>(
     volume: &'a Volume,
 ) -> impl Iterator<Item = &'a Service> + use<'a> {
     let state = inputs.state;
-    volume.bound_slots.iter().filter_map(move |slot| state.service(slot.service_id).map(|it| &**it))
+    volume
+        .bound_slots
+        .iter()
+        .filter_map(move |slot| state.service(slot.service_id).map(|service| &**service))
 }

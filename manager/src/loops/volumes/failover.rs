@@ -45,7 +45,10 @@ pub(super) fn arm(inputs: &Inputs<'_>, volume: &mut Volume) {
     if let Some(held) = inputs.held(volume).filter(|_| inputs.answers(volume.node_id)) {
         volume.status.is_failover_armed = held.is_fenced
             && volume.failover_within().is_some()
-            && inputs.state.volume_tasks(volume.id).all(|it| it.on_partition == OnPartition::Stop);
+            && inputs
+                .state
+                .volume_tasks(volume.id)
+                .all(|task| task.on_partition == OnPartition::Stop);
     }
 }
 
@@ -93,8 +96,10 @@ fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
         .status
         .last_operation
         .iter()
-        .filter(|it| it.source == Source::Copy && it.error.is_some());
-    let left = fences.chain(failed.map(|it| RETRY.saturating_sub(inputs.now.since(it.at)))).max();
+        .filter(|operation| operation.source == Source::Copy && operation.error.is_some());
+    let left = fences
+        .chain(failed.map(|operation| RETRY.saturating_sub(inputs.now.since(operation.at))))
+        .max();
     if let Some(left) = left.filter(|left| !left.is_zero()) {
         pass.wake_after(left);
         return false;

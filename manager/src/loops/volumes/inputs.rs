@@ -22,7 +22,7 @@ pub(super) struct Inputs<'a> {
 impl<'a> Inputs<'a> {
     /// What the node says about the volume's present epoch.
     pub(super) fn report(&self, volume: &Volume, node_id: NodeId) -> Option<&'a CheckedReport> {
-        self.reports.get(&node_id)?.get(&volume.id).filter(|it| it.epoch == volume.epoch)
+        self.reports.get(&node_id)?.get(&volume.id).filter(|report| report.epoch == volume.epoch)
     }
 
     /// What the holder says, if it has the data.

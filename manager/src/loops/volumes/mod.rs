@@ -142,10 +142,10 @@ fn plan_foreign(inputs: &Inputs<'_>, stored: &Volume) -> Option<StoreAction> {
 }
 
 fn log_operation(before: &Volume, after: &Volume) {
-    let step = |it: &Volume| it.status.operation.as_ref().map(|it| it.step);
+    let step = |volume: &Volume| volume.status.operation.as_ref().map(|operation| operation.step);
     if step(before) != step(after) {
         let outcome = after.status.last_operation.as_ref().filter(|_| step(after).is_none());
-        let err = outcome.and_then(|it| it.error.as_deref());
+        let err = outcome.and_then(|outcome| outcome.error.as_deref());
         let volume = after.name.as_str();
         let node_id = after.node_id;
         let epoch = after.epoch;

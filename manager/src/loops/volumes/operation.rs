@@ -62,7 +62,7 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
     let fellows: Vec<&Volume> = others
         .iter()
         .copied()
-        .filter(|it| it.status.operation.as_ref().is_some_and(is_fellow))
+        .filter(|volume| volume.status.operation.as_ref().is_some_and(is_fellow))
         .collect();
     let checked = check(inputs, volume, &others, pass)
         .and_then(|()| check_fellows(inputs, volume, &operation, &fellows, pass));
@@ -78,26 +78,28 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
     // stopped here.
     if volume.is_closed() {
         let wanted =
-            inputs.state.volume_tasks(volume.id).filter(|it| it.desired <= TaskState::Running);
+            inputs.state.volume_tasks(volume.id).filter(|task| task.desired <= TaskState::Running);
         let stops = wanted
-            .map(|it| StoreAction::SetDesired { task_id: it.id, desired: TaskState::Shutdown });
+            .map(|task| StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown });
         pass.actions.extend(stops);
     }
     let all: Vec<&Volume> = fellows.into_iter().chain([&*volume]).collect();
     let nodes_answer = inputs.answers(operation.target)
         && (operation.is_holder_off || inputs.answers(volume.node_id));
-    if nodes_answer && all.iter().all(|it| may_switch(inputs, it)) {
+    if nodes_answer && all.iter().all(|volume| may_switch(inputs, volume)) {
         let is_failover = all
             .iter()
-            .filter_map(|it| it.status.operation.as_ref())
-            .any(|it| it.source == Source::Copy);
+            .filter_map(|volume| volume.status.operation.as_ref())
+            .any(|operation| operation.source == Source::Copy);
         if is_failover && operation.source != Source::Holder {
             note_failover(inputs, volume, &operation);
         }
         return switch(inputs, volume, operation, pass);
     }
     let has_tasks = inputs.state.volume_user(volume).is_some();
-    if operation.step == Step::Staging && nodes_answer && all.iter().all(|it| is_staged(inputs, it))
+    if operation.step == Step::Staging
+        && nodes_answer
+        && all.iter().all(|volume| is_staged(inputs, volume))
     {
         (operation.step, operation.stopped_at) = (Step::Stopping, Some(inputs.now));
     } else if operation.step == Step::Stopping && operation.source == Source::Holder && !has_tasks {
@@ -130,7 +132,9 @@ fn check_fellows(
     let is_bound = |other: &Operation| {
         other.started_at == operation.started_at && !is_conversion(volume, operation)
     };
-    for fellow in fellows.iter().filter(|it| it.status.operation.as_ref().is_some_and(is_bound)) {
+    for fellow in
+        fellows.iter().filter(|volume| volume.status.operation.as_ref().is_some_and(is_bound))
+    {
         check(inputs, fellow, &[], pass).map_err(|why| stays(fellow, Some(&why)))?;
     }
     Ok(())
@@ -200,11 +204,12 @@ fn check_company(
         return Ok(());
     }
     let is_move = operation.source == Source::Holder;
-    let follows =
-        |it: &Volume| it.status.operation.as_ref().is_some_and(|it| it.target == operation.target);
-    for other in others.iter().filter(|it| it.node_id == volume.node_id && !follows(it)) {
+    let follows = |volume: &Volume| {
+        volume.status.operation.as_ref().is_some_and(|it| it.target == operation.target)
+    };
+    for other in others.iter().filter(|other| other.node_id == volume.node_id && !follows(other)) {
         let ended = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
-        let why = ended.and_then(|it| it.error.as_ref());
+        let why = ended.and_then(|operation| operation.error.as_ref());
         // With `--force` the user replaces volumes one after the other, so one that has not begun is no obstacle.
         if is_move || why.is_some() {
             return Err(stays(other, why));
@@ -241,10 +246,10 @@ fn check_time(
 }
 
 fn is_staged(inputs: &Inputs<'_>, volume: &Volume) -> bool {
-    volume.status.operation.as_ref().is_some_and(|it| {
-        it.step > Step::Staging
+    volume.status.operation.as_ref().is_some_and(|operation| {
+        operation.step > Step::Staging
             || matches!(
-                inputs.progress(volume, it.target),
+                inputs.progress(volume, operation.target),
                 Some(Progress::Staged | Progress::Finished)
             )
     })
@@ -295,8 +300,8 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     status
         .former
         .iter_mut()
-        .filter(|it| it.fate == Fate::KeepUntilRun)
-        .for_each(|it| it.fate = fate);
+        .filter(|former| former.fate == Fate::KeepUntilRun)
+        .for_each(|former| former.fate = fate);
     status.former.push(FormerData {
         node_id: volume.node_id,
         epoch: volume.epoch,

@@ -28,7 +28,7 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     let mut copies = std::mem::take(&mut volume.status.copies);
     copies.retain(|copy| inputs.state.node(copy.node_id).is_some());
     for copy in &mut copies {
-        let own = inputs.report(volume, copy.node_id).and_then(|it| it.copy.as_ref());
+        let own = inputs.report(volume, copy.node_id).and_then(|report| report.copy.as_ref());
         let mut problems = held.into_iter().flat_map(|it| &it.copy_problems);
         let sending =
             problems.find(|(id, _)| *id == copy.node_id).map(|(_, problem)| problem.clone());
@@ -60,7 +60,8 @@ fn take_shortages(inputs: &Inputs<'_>, volume: &mut Volume) {
 
 /// Ends the doubt about a recovered record, once the disks agree with it.
 pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
-    let is_replaced = volume.status.operation.as_ref().is_some_and(|it| it.step < Step::Activating);
+    let is_replaced =
+        volume.status.operation.as_ref().is_some_and(|operation| operation.step < Step::Activating);
     let Some(epoch) = confirmed_epoch(inputs.state, volume).filter(|_| !is_replaced) else {
         return;
     };

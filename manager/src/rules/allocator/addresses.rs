@@ -438,7 +438,7 @@ impl Book<'_> {
                 rich.push((free.len(), Reverse(id)));
                 continue;
             }
-            if self.leases.get(&id).is_some_and(|it| it.change == Change::Grown) {
+            if self.leases.get(&id).is_some_and(|lease| lease.change == Change::Grown) {
                 self.moves = true;
                 continue;
             }
@@ -538,7 +538,7 @@ fn addresses_reserved(network: &Network) -> u64 {
     });
     let own = [subnets.ipv4.network(), subnets.ipv4.broadcast(), subnets.gateway];
     let all: BTreeSet<Ipv4Addr> = own.into_iter().chain(of_gateway).collect();
-    all.iter().filter(|it| subnets.range.contains(*it)).count() as u64
+    all.iter().filter(|ipv4_addr| subnets.range.contains(*ipv4_addr)).count() as u64
 }
 
 /// Whether the block has an assignable address.

@@ -57,7 +57,7 @@ pub fn choose(
         None => {
             let free = |taken: &[UsedRange]| from_pools(state, &cluster.spec, spec.ingress, taken);
             let subnet = free(&taken).or_else(|_| {
-                taken.retain(|it| !it.is_doubtful);
+                taken.retain(|range| !range.is_doubtful);
                 free(&taken)
             })?;
             (subnet, first_host(subnet), subnet)
@@ -240,7 +240,7 @@ fn user_ipv4(
             return Err(invalid("IPRange", format!("{range} is not within {subnet}")));
         }
     };
-    let usable = range.hosts().any(|it| is_host(subnet, it) && it != gateway);
+    let usable = range.hosts().any(|host| is_host(subnet, host) && host != gateway);
     if !usable {
         return Err(invalid("IPRange", format!("{range} has no usable addresses for containers")));
     }
@@ -335,11 +335,11 @@ fn first_free(pool: Ipv4Net, prefix_len: u8, taken: &[UsedRange]) -> Option<Ipv4
 
 fn free_ipv6(cluster: &Cluster, taken: &[UsedRange]) -> Result<Ipv6Net, AllocationError> {
     let prefix = IpNet::from(mesh::cluster_prefix(cluster.id));
-    let taken = taken.iter().filter(|it| !it.is_doubtful && overlap(it.net, prefix));
+    let taken = taken.iter().filter(|range| !range.is_doubtful && overlap(range.net, prefix));
     let taken: Vec<_> = taken.collect();
     (1..=u16::MAX)
         .map(|number| mesh::subnet(cluster.id, number))
-        .find(|subnet| !taken.iter().any(|it| overlap(it.net, (*subnet).into())))
+        .find(|subnet| !taken.iter().any(|range| overlap(range.net, (*subnet).into())))
         .ok_or_else(|| AllocationError::NoIpv6Subnet {
             prefix: mesh::cluster_prefix(cluster.id).into(),
         })

@@ -37,7 +37,8 @@ impl<'a> Order<'a> {
 
     /// The dependencies of a member that are not ready, each with whether it never will be.
     pub(crate) fn obstacles(&self, stack: &Stack, index: usize) -> Vec<(&'a Dependency, bool)> {
-        let all = self.services.get(index).copied().into_iter().flat_map(|it| &it.dependencies);
+        let all =
+            self.services.get(index).copied().into_iter().flat_map(|service| &service.dependencies);
         let obstacles = all.filter_map(|dependency| {
             let other = *self.positions.get(dependency.service.as_str())?;
             match stack.deployment.members.get(other)?.stage {
@@ -93,7 +94,7 @@ impl<'a> Order<'a> {
 
 /// A job that has only started has not done its work, so it is waited for until it completes.
 fn has_started(service: &Service, progress: &ServiceProgress) -> bool {
-    let is_updating = service.update_status.as_ref().is_some_and(|it| it.state.is_moving());
+    let is_updating = service.update_status.as_ref().is_some_and(|status| status.state.is_moving());
     service.spec.job.is_none() && !is_updating && progress.started >= progress.desired.max(1)
 }
 
@@ -123,7 +124,9 @@ pub(crate) fn note_restarts(
         return;
     }
     let follows = |dependency: &Dependency| dependency.restart && dependency.service == name;
-    let followers = services.iter().filter(|it| it.dependencies.iter().any(follows));
-    let followers = followers.filter_map(|it| after.service_by_name(&it.spec.name));
-    stack.due_restarts.extend(followers.map(|it| (it.id, it.spec.task.force_update)));
+    let followers = services.iter().filter(|service| service.dependencies.iter().any(follows));
+    let followers = followers.filter_map(|follower| after.service_by_name(&follower.spec.name));
+    stack
+        .due_restarts
+        .extend(followers.map(|service| (service.id, service.spec.task.force_update)));
 }

@@ -182,7 +182,8 @@ impl<'a> Steps<'a> {
         // New data is no reason for a job to do its work again. Its next run gets the newest anyway.
         if old.job.is_none() && spec.task.container.secrets.iter().any(is_stale) {
             for used in &mut spec.task.container.secrets {
-                used.revision = state.secret(used.id).map_or(used.revision, |it| it.newest.number);
+                used.revision =
+                    state.secret(used.id).map_or(used.revision, |secret| secret.newest.number);
             }
         }
         spec
@@ -199,12 +200,17 @@ impl<'a> Steps<'a> {
         };
         let mut spec = spec.clone();
         let task = &mut spec.task;
-        task.networks.iter_mut().for_each(|it| it.network_id = present(it.network_id));
-        task.local_networks.iter_mut().for_each(|it| it.network_id = present(it.network_id));
+        task.networks
+            .iter_mut()
+            .for_each(|network| network.network_id = present(network.network_id));
+        task.local_networks
+            .iter_mut()
+            .for_each(|network| network.network_id = present(network.network_id));
         let options = std::mem::take(&mut task.network_options).into_iter();
         task.network_options = options.map(|(id, options)| (present(id), options)).collect();
         for used in &mut task.container.secrets {
-            used.id = state.secret_by_name(used.kind, &used.name).map_or(used.id, |it| it.id);
+            used.id =
+                state.secret_by_name(used.kind, &used.name).map_or(used.id, |secret| secret.id);
         }
         spec
     }
@@ -224,7 +230,7 @@ impl<'a> Steps<'a> {
 
 /// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port, a route or data of it.
 pub(crate) fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
-    let is_taken = |number| number != 0 && old.ports.iter().any(|it| it.published == number);
+    let is_taken = |number| number != 0 && old.ports.iter().any(|port| port.published == number);
     let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
     let mut conflicts = validate::label_conflicts(state, new).into_iter();
     let is_held = |key| state.own_route(key).is_some_and(|route| route.service.id == old.id);

@@ -75,7 +75,8 @@ fn begin(inputs: &Inputs<'_>, service: &mut Service) {
     service.spec_version += 1;
     service.rerun_at = Some(now);
     for used in &mut service.spec.task.container.secrets {
-        used.revision = inputs.state.secret(used.id).map_or(used.revision, |it| it.newest.number);
+        used.revision =
+            inputs.state.secret(used.id).map_or(used.revision, |secret| secret.newest.number);
     }
 }
 
@@ -111,7 +112,7 @@ fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
         ServiceMode::Replicated { replicas } => replicas,
         // After a change of leaders, nodes take no tasks until they have reported.
         ServiceMode::Global
-            if inputs.state.nodes().any(|it| it.status.state == NodeState::Unknown) =>
+            if inputs.state.nodes().any(|node| node.status.state == NodeState::Unknown) =>
         {
             return None;
         }

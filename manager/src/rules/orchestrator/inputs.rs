@@ -87,8 +87,9 @@ impl<'a> DownNodes<'a> {
         down_for: &'a BTreeMap<NodeId, Duration>,
     ) -> Self {
         let down_limit = state.heartbeats().down_limit;
-        let fence_timeout =
-            state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.longest_fence_timeout(now));
+        let fence_timeout = state
+            .cluster()
+            .map_or(fence::TIMEOUT_DEFAULT, |cluster| cluster.longest_fence_timeout(now));
         let own_limit = service.spec.down_limit_ms.map_or(down_limit, Duration::from_millis);
         let fence = fence_timeout + fence::MARGIN;
         Self {

@@ -24,7 +24,9 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
     let message = format!("the service has failed, and gets no new tasks: {why}");
     let status = service.update_status.as_ref();
     let mut pass = Pass::default();
-    if !status.is_some_and(|it| it.state == UpdateState::Paused && it.message == message) {
+    if !status
+        .is_some_and(|status| status.state == UpdateState::Paused && status.message == message)
+    {
         let paused = UpdateStatus {
             state: UpdateState::Paused,
             message,

@@ -227,15 +227,16 @@ impl<'a> Progress<'a> {
         let fits = |id, without| {
             check_fit(self.state, new, id, without).is_ok() && (!new.needs_network() || in_mesh(id))
         };
-        let frees_room = if new.status.refusals.iter().any(|it| it.filter == RefusalKind::Address) {
-            let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
-            let networks = self.state.networks_of(new);
-            networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
-        } else if self.state.nodes().any(|node| fits(node.id, None)) {
-            return Stage::Preparing;
-        } else {
-            old.node_id.is_some_and(|node_id| fits(node_id, Some(old)))
-        };
+        let frees_room =
+            if new.status.refusals.iter().any(|refusal| refusal.filter == RefusalKind::Address) {
+                let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
+                let networks = self.state.networks_of(new);
+                networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
+            } else if self.state.nodes().any(|node| fits(node.id, None)) {
+                return Stage::Preparing;
+            } else {
+                old.node_id.is_some_and(|node_id| fits(node_id, Some(old)))
+            };
         if frees_room { Stage::Cramped } else { Stage::Blocked }
     }
 

@@ -137,7 +137,8 @@ fn switch_over(progress: &Progress<'_>, mut room: usize, pass: &mut Pass) -> usi
     let last_good = progress.last_good();
     // A place that holds two tasks is about to free the room of one.
     let is_doubled = |step| progress.starts_first(step) && progress.placed(step).count() > 1;
-    let room_comes = progress.steps.iter().filter(|it| it.stage != Stage::Failed).any(is_doubled);
+    let room_comes =
+        progress.steps.iter().filter(|step| step.stage != Stage::Failed).any(is_doubled);
     for step in progress.at(&[Stage::Prepared, Stage::Cramped, Stage::Overlapping]) {
         if step.stage == Stage::Prepared && progress.starts_first(step) {
             if let Some(new) = step.new.filter(|_| take(&mut room)) {

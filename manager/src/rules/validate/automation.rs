@@ -22,7 +22,7 @@ pub(super) fn autoscale(spec: &ServiceSpec) -> Result<(), Invalid> {
         )
     })?;
     for (key, percent) in [("cpu", cpu_percent), ("memory", memory_percent)] {
-        let fits = percent.is_none_or(|it| (1..=TARGET_PERCENT_MAX).contains(&it));
+        let fits = percent.is_none_or(|percent| (1..=TARGET_PERCENT_MAX).contains(&percent));
         ensure(fits, &format!("{FIELD}.{key}"), || format!("use 1% to {TARGET_PERCENT_MAX}%"))?;
     }
     for (key, ms) in [("down-delay", down_delay_ms), ("warm-up", warm_up_ms)] {

@@ -28,7 +28,7 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
         ensure(spec.mode != ServiceMode::Global, field, || {
             "a global service has a task on every node: use `--constraint`".to_owned()
         })?;
-        names::service_name(other).map_err(|it| Invalid::new(field, it.problem))?;
+        names::service_name(other).map_err(|err| Invalid::new(field, err.problem))?;
         if let Some(label) = &affinity.label {
             ensure(Key::parse(&format!("node.labels.{label}")).is_some(), field, || {
                 format!(
@@ -49,7 +49,8 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
 
 /// Checks that the rules of `--near` form no circle, in which each service would wait for the next one's first task.
 pub(crate) fn near_rules(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
-    let is_near_rule = |it: &&Affinity| it.kind == AffinityKind::Near && !it.is_preference;
+    let is_near_rule =
+        |affinity: &&Affinity| affinity.kind == AffinityKind::Near && !affinity.is_preference;
     let mut open = vec![spec];
     let mut seen = BTreeSet::new();
     while let Some(next) = open.pop() {
@@ -60,8 +61,9 @@ pub(crate) fn near_rules(state: &State, spec: &ServiceSpec) -> Result<(), Invali
                     next.name
                 )
             })?;
-            let other = state.service_by_name(&rule.service).filter(|it| seen.insert(it.id));
-            open.extend(other.map(|it| &it.spec));
+            let other =
+                state.service_by_name(&rule.service).filter(|service| seen.insert(service.id));
+            open.extend(other.map(|service| &service.spec));
         }
     }
     Ok(())

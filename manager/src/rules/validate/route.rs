@@ -129,7 +129,7 @@ fn values(route: &RouteSpec) -> Result<(), RouteError> {
 
 fn forward_auth(auth: &ForwardAuth) -> Result<(), RouteError> {
     names::service_name(&auth.service)
-        .map_err(|it| RouteError::AuthService { problem: it.problem })?;
+        .map_err(|err| RouteError::AuthService { problem: err.problem })?;
     require(auth.port != 0, RouteError::AuthPort)?;
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"#<>`\"\\".contains(&byte);
     let path = &auth.path;

@@ -92,7 +92,7 @@ pub(crate) fn task_files(
     let container = &spec.task.container;
     let name = &spec.name;
     let data_of = |used: &shoal_model::secret::SecretRef| {
-        let newer = changed.filter(|it| it.id == used.id).map(|it| &it.newest);
+        let newer = changed.filter(|secret| secret.id == used.id).map(|secret| &secret.newest);
         Some(newer.unwrap_or(state.secret(used.id)?.revision(used.revision)).data.0.as_slice())
     };
     let values = FileValues::new(container, data_of);

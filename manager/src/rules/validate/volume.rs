@@ -135,7 +135,9 @@ fn copy_policy(field: &str, policy: &CopyPolicy) -> Result<(), Invalid> {
         &format!("{field}.Bandwidth"),
         || "use at least 1 KiB per second".to_owned(),
     )?;
-    let is_possible = failover_within.is_none_or(|it| it > *every && it <= FAILOVER_WITHIN_MAX);
+    let is_possible = failover_within.is_none_or(|failover_within| {
+        failover_within > *every && failover_within <= FAILOVER_WITHIN_MAX
+    });
     ensure(is_possible, &format!("{field}.FailoverWithin"), || {
         format!(
             "it must be longer than the {every:?} between two copies (`--copy-every`), and at most 30 days"

@@ -37,7 +37,9 @@ pub(crate) const fn operation(
 pub(crate) fn operation_name(volume: &Volume, operation: &Operation) -> &'static str {
     let earlier = volume.status.former.last().filter(|_| operation.step == Step::Activating);
     match operation.source {
-        Source::Holder if operation.target == earlier.map_or(volume.node_id, |it| it.node_id) => {
+        Source::Holder
+            if operation.target == earlier.map_or(volume.node_id, |earlier| earlier.node_id) =>
+        {
             "conversion"
         }
         Source::Holder => "move",
@@ -63,7 +65,7 @@ pub(crate) fn end_operation(volume: &mut Volume, error: Option<String>, now: Tim
 /// holder may no longer be fenced, or no longer be the holder. Below its `level` 9 no node could say so.
 pub(crate) fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<StoreAction> {
     let mut volume = stored.clone();
-    if volume.status.operation.as_ref().is_some_and(|it| it.step < Step::Activating) {
+    if volume.status.operation.as_ref().is_some_and(|operation| operation.step < Step::Activating) {
         end_operation(&mut volume, Some("the cluster was recovered".to_owned()), now);
     }
     volume.status.is_failover_armed = false;
@@ -146,10 +148,11 @@ pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timesta
     if old.copies != new.copies || old.snapshots != new.snapshots {
         status.problem = None;
         // A conversion waits after the last one, but need not wait with other settings.
-        status.last_operation.take_if(|it| it.source == Source::Holder);
+        status.last_operation.take_if(|operation| operation.source == Source::Holder);
     }
     if new.copies.is_none() {
         status.copies.clear();
     }
-    status.is_failover_armed &= new.copies.as_ref().is_some_and(|it| it.failover_within.is_some());
+    status.is_failover_armed &=
+        new.copies.as_ref().is_some_and(|copies| copies.failover_within.is_some());
 }

@@ -32,8 +32,8 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     let checked = checked.and(volume.policy.backup.as_ref()).map(|policy| &policy.repository);
     let staged = volume.status.operation.as_ref();
     let read = match staged
-        .filter(|it| it.target == node_id && it.step == Step::Staging)
-        .map(|it| &it.source)
+        .filter(|operation| operation.target == node_id && operation.step == Step::Staging)
+        .map(|operation| &operation.source)
     {
         Some(Source::Backup { repository, .. }) => Some(repository),
         Some(Source::Holder | Source::Copy | Source::Empty | Source::Local(_)) | None => None,
@@ -49,9 +49,10 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         volume: sent,
         peers: parties(volume).into_iter().filter_map(peer).collect(),
         backup_credentials: written.or(checked).and_then(|it| state.volume_credentials(it).ok()),
-        may_create_repository: written.is_some_and(|it| is_first_at(state, volume, &it.location)),
+        may_create_repository: written
+            .is_some_and(|repository| is_first_at(state, volume, &repository.location)),
         may_move_snapshots: state.feature_level() >= level::V0_2,
-        restore_credentials: read.and_then(|it| state.volume_credentials(it).ok()),
+        restore_credentials: read.and_then(|read| state.volume_credentials(read).ok()),
         backup_group: written.map(|_| backup_group(state, volume)).unwrap_or_default(),
     }
 }
@@ -74,12 +75,13 @@ fn repository_in_use(volume: &Volume) -> Option<&Repository> {
 
 /// Whether no other backup to this location has begun earlier. A folder is locked by its node.
 fn is_first_at(state: &State, volume: &Volume, location: &str) -> bool {
-    let turn = |it: &Volume| (it.status.backups.handled_until, it.id);
+    let turn = |volume: &Volume| (volume.status.backups.handled_until, volume.id);
     let is_before = |other: &Volume| {
         turn(other) < turn(volume)
-            && repository_in_use(other).is_some_and(|it| is_same_place(&it.location, location))
+            && repository_in_use(other)
+                .is_some_and(|repository| is_same_place(&repository.location, location))
             && state.node(other.node_id).is_some_and(|node| !node.is_down())
     };
     matches!(Place::parse(location), Ok(Place::Folder(_)))
-        || !state.volumes().any(|it| is_before(it))
+        || !state.volumes().any(|volume| is_before(volume))
 }

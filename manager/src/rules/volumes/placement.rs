@@ -48,7 +48,8 @@ pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), UnfitNode
     if !volume.policy.needs_snapshots() {
         return Ok(());
     }
-    let support = node.description.as_ref().map(|it| it.volumes.btrfs).unwrap_or_default();
+    let support =
+        node.description.as_ref().map(|description| description.volumes.btrfs).unwrap_or_default();
     let lack = match support {
         BtrfsSupport::Native => return Ok(()),
         BtrfsSupport::Image if volume.policy.image_size_bytes().is_some() => return Ok(()),
@@ -77,10 +78,15 @@ pub(crate) fn check_storage(state: &State, volume: &Volume, node: &Node) -> Resu
         return Err(UnfitNode::GlobalTask { service: service.clone(), node: node.display_name() });
     }
     let rival = state.volume_by_name(node.id, name).or_else(|| state.name_rival(node.id, name));
-    if rival.is_some_and(|it| it.id != volume.id) {
+    if rival.is_some_and(|rival| rival.id != volume.id) {
         return Err(UnfitNode::NameTaken { node: node.display_name(), name: name.clone() });
     }
-    if volume.status.former.iter().any(|it| it.node_id == node.id && it.aside_as.is_none()) {
+    if volume
+        .status
+        .former
+        .iter()
+        .any(|former| former.node_id == node.id && former.aside_as.is_none())
+    {
         return Err(UnfitNode::OldData { node: node.display_name() });
     }
     Ok(())
@@ -104,7 +110,11 @@ pub(crate) fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result
 /// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is there, no rule stops them.
 pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     for (service, task) in state.volume_claimants(volume) {
-        for rule in state.relations(service).iter().filter(|it| it.is_rule() && !it.is_near()) {
+        for rule in state
+            .relations(service)
+            .iter()
+            .filter(|relation| relation.is_rule() && !relation.is_near())
+        {
             check_relation(state, rule, node, Some(task)).map_err(|why| UnfitNode::NoRoom {
                 task: task.name(),
                 node: node.display_name(),
@@ -121,7 +131,7 @@ pub(crate) fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volum
         let tasks = state.volume_claimants(volume).into_iter().map(|(_, task)| task);
         let mounted = tasks.flat_map(|task| {
             let bound = state.volumes_bound_to(slot_of(task));
-            bound.filter(move |it| task.spec.mount_of(&it.name).is_some())
+            bound.filter(move |volume| task.spec.mount_of(&volume.name).is_some())
         });
         mounted.map(|it| &**it).collect::<Vec<&'a Volume>>()
     };
@@ -148,12 +158,12 @@ pub(crate) fn mates<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
 
 /// How many of `companions` are on the node, have a copy there, or are on their way to it.
 pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
-    let is_there = |it: &Volume| {
-        it.node_id == node
-            || it.status.copies.iter().any(|copy| copy.node_id == node)
-            || it.status.operation.as_ref().is_some_and(|operation| operation.target == node)
+    let is_there = |volume: &Volume| {
+        volume.node_id == node
+            || volume.status.copies.iter().any(|copy| copy.node_id == node)
+            || volume.status.operation.as_ref().is_some_and(|operation| operation.target == node)
     };
-    companions.iter().filter(|it| is_there(it)).count()
+    companions.iter().filter(|companion| is_there(companion)).count()
 }
 
 /// Whether the node is known to lack a program that it needs to get the data from `source`, or to back the volume up.

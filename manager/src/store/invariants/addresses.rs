@@ -8,12 +8,14 @@ use std::net::IpAddr;
 pub(super) fn check(state: &State) -> Vec<String> {
     let tasks = state.tasks().flat_map(|task| {
         let addresses = held_endpoints(task).iter();
-        addresses.map(|it| (it.network_id, it.ipv4, format!("task `{}`", task.id)))
+        addresses
+            .map(|endpoint| (endpoint.network_id, endpoint.ipv4, format!("task `{}`", task.id)))
     });
     let containers = state.attachments().flat_map(|attachment| {
         let addresses = attachment.endpoints.iter();
         let id = attachment.container_id;
-        addresses.map(move |it| (it.network_id, it.ipv4, format!("container `{id}`")))
+        addresses
+            .map(move |endpoint| (endpoint.network_id, endpoint.ipv4, format!("container `{id}`")))
     });
     let services = state.services().flat_map(|service| {
         let addresses = service.vips.iter();

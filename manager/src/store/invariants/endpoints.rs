@@ -42,6 +42,7 @@ fn fault(state: &State, endpoint: &Endpoint, node_id: Option<NodeId>) -> Option<
         return Some(format!("{address} has a mismatched IPv6 address"));
     }
     let lease = node_id.and_then(|node_id| state.lease(network.id, node_id));
-    let leased = lease.is_some_and(|lease| lease.blocks.iter().any(|it| it.contains(&address)));
+    let leased =
+        lease.is_some_and(|lease| lease.blocks.iter().any(|block| block.contains(&address)));
     (!leased).then(|| format!("{address} is not leased to node {node_id:?}"))
 }

@@ -21,7 +21,8 @@ pub(super) fn check(state: &State) -> Vec<String> {
         }
     }
     for stack in state.stacks() {
-        for version in stack.versions().filter(|it| !state.has_parts_of(&stack.name, it)) {
+        for version in stack.versions().filter(|version| !state.has_parts_of(&stack.name, version))
+        {
             broken
                 .push(format!("version {} of stack `{}` lacks parts", version.number, stack.name));
         }

@@ -37,10 +37,11 @@ pub(super) fn check(state: &State) -> Vec<String> {
 
 fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> {
     let status = &volume.status;
-    let step = status.operation.as_ref().map(|it| it.step);
-    let target = status.operation.as_ref().map(|it| it.target);
+    let step = status.operation.as_ref().map(|operation| operation.step);
+    let target = status.operation.as_ref().map(|operation| operation.target);
     let is_shut = status.awaits_data || step > Some(Step::Stopping);
-    let is_unfenced = state.volume_tasks(volume.id).any(|it| it.on_partition != OnPartition::Stop);
+    let is_unfenced =
+        state.volume_tasks(volume.id).any(|task| task.on_partition != OnPartition::Stop);
     let faults = [
         (is_shut && state.volume_user(volume).is_some(), "has a writer while its data is replaced"),
         (status.is_failover_armed && is_unfenced, "is armed for failover with an unfenced task"),
@@ -49,10 +50,13 @@ fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> 
             "has switched to a node that is not its holder",
         ),
         (
-            volume.epoch == 0 || status.former.iter().any(|it| it.epoch >= volume.epoch),
+            volume.epoch == 0 || status.former.iter().any(|former| former.epoch >= volume.epoch),
             "has an epoch that is not newer than all of its former data",
         ),
-        (status.copies.iter().any(|it| it.node_id == volume.node_id), "has a copy on its holder"),
+        (
+            status.copies.iter().any(|copy| copy.node_id == volume.node_id),
+            "has a copy on its holder",
+        ),
         (
             state.name_rival(volume.node_id, &volume.name).is_some(),
             "shares its name on its holder with the data of another volume",

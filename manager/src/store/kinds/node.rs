@@ -83,7 +83,7 @@ fn names_of(node: &Node) -> impl Iterator<Item = &String> {
 
 fn wireguard_keys_of(node: &Node) -> impl Iterator<Item = [u8; 32]> {
     let keys = node.description.iter().flat_map(|it| &it.wireguard);
-    keys.flat_map(|it| [Some(it.public_key), it.next_key]).flatten()
+    keys.flat_map(|key| [Some(key.public_key), key.next_key]).flatten()
 }
 
 impl Rules for Node {
@@ -125,7 +125,7 @@ impl Transaction<'_> {
             let node = self.state.node(id);
             node.is_some_and(|node| takes_from_others(self.state, node, claim, self.time))
         };
-        let description = description.filter(|it| !is_refused(it));
+        let description = description.filter(|description| !is_refused(description));
         self.change(id, |node: &mut Node| {
             node.status = status.clone();
             bounds::cut_text(&mut node.status.message);

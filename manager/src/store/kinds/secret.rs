@@ -67,7 +67,8 @@ pub(super) fn check_references(
 ) -> Result<(), Rejection> {
     for used in service.spec.task.container.secrets.iter().filter(|_| !service.pending_delete) {
         let key = ObjectKey::Secret(used.id);
-        let secret = state.secret_by_name(used.kind, &used.name).filter(|it| it.id == used.id);
+        let secret =
+            state.secret_by_name(used.kind, &used.name).filter(|secret| secret.id == used.id);
         let secret = secret.ok_or(Rejection::NotFound(key))?;
         let mut earlier = before.into_iter().flat_map(Service::specs);
         let is_kept = earlier.any(|spec| spec.task.revision_of(used.id) == Some(used.revision));
@@ -95,7 +96,8 @@ impl State {
 
     /// The first reference of `spec` that matches no secret.
     pub(crate) fn missing_secret<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a SecretRef> {
-        let found = |used: &SecretRef| self.secret_by_name(used.kind, &used.name).map(|it| it.id);
+        let found =
+            |used: &SecretRef| self.secret_by_name(used.kind, &used.name).map(|secret| secret.id);
         spec.task.container.secrets.iter().find(|used| found(used) != Some(used.id))
     }
 }

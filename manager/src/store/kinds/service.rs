@@ -181,6 +181,6 @@ fn networks_of(service: &Service) -> BTreeSet<NetworkId> {
 
 fn named_networks(service: &Service) -> impl Iterator<Item = NetworkId> {
     let task = &service.spec.task;
-    let overlays = task.networks.iter().map(|it| it.network_id);
-    overlays.chain(task.local_networks.iter().map(|it| it.network_id))
+    let overlays = task.networks.iter().map(|network| network.network_id);
+    overlays.chain(task.local_networks.iter().map(|network| network.network_id))
 }

@@ -24,7 +24,10 @@ impl Rules for Stack {
             let mut known = before.into_iter().flat_map(Self::versions);
             known.any(|old| (old.deployment_id, old.parts) == (new.deployment_id, new.parts))
         };
-        if self.versions().all(|it| is_known(it) || state.has_parts_of(&self.name, it)) {
+        if self
+            .versions()
+            .all(|version| is_known(version) || state.has_parts_of(&self.name, version))
+        {
             return Ok(());
         }
         Err(invalid(ObjectKey::Stack(self.id), "parts of a version are missing"))
@@ -39,7 +42,7 @@ impl Rules for StackPart {
     }
 
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
-        let names_it = |it: &StackVersion| it.deployment_id == self.deployment_id;
+        let names_it = |version: &StackVersion| version.deployment_id == self.deployment_id;
         if before.is_none() && state.stacks().any(|stack| stack.versions().any(names_it)) {
             let key = ObjectKey::StackPart(self.deployment_id, self.index);
             return Err(invalid(key, "its version is committed already"));
@@ -66,12 +69,13 @@ impl State {
     pub(crate) fn version_of(&self, part: &StackPart) -> Option<&StackVersion> {
         self.stack_by_name(&part.stack)?
             .versions()
-            .find(|it| it.deployment_id == part.deployment_id)
+            .find(|version| version.deployment_id == part.deployment_id)
     }
 
     /// Whether the store has exactly the parts that the version of the stack `name` counts.
     pub(crate) fn has_parts_of(&self, name: &str, version: &StackVersion) -> bool {
-        let found = self.parts_of(version.deployment_id).map(|it| (it.stack.as_str(), it.index));
+        let found =
+            self.parts_of(version.deployment_id).map(|part| (part.stack.as_str(), part.index));
         found.eq((0..version.parts).map(|index| (name, index)))
     }
 }

@@ -40,8 +40,13 @@ impl Indexed for Volume {
 
 impl Rules for Volume {
     fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
-        let is_activating = |it: &Volume| {
-            it.status.operation.as_ref().filter(|it| it.step == Step::Activating).map(|it| it.id)
+        let is_activating = |volume: &Volume| {
+            volume
+                .status
+                .operation
+                .as_ref()
+                .filter(|operation| operation.step == Step::Activating)
+                .map(|operation| operation.id)
         };
         // A recovered record catches up with the data on its own holder.
         let catches_up = before.status.doubt.is_some() && self.epoch > before.epoch;
@@ -91,7 +96,7 @@ fn is_switch(before: &Volume, after: &Volume) -> bool {
         && after.epoch > before.epoch
         && after.epoch == before.next_epoch()
         && after.status.awaits_data
-        && former.any(|it| (it.node_id, it.epoch) == (before.node_id, before.epoch))
+        && former.any(|former| (former.node_id, former.epoch) == (before.node_id, before.epoch))
 }
 
 /// A rule of the store that a volume would break.
@@ -107,7 +112,8 @@ enum BrokenRule {
 
 fn check_tasks(state: &State, volume: &Volume) -> Result<(), BrokenRule> {
     let status = &volume.status;
-    let is_past_stop = status.operation.as_ref().is_some_and(|it| it.step > Step::Stopping);
+    let is_past_stop =
+        status.operation.as_ref().is_some_and(|operation| operation.step > Step::Stopping);
     if (is_past_stop || status.awaits_data) && state.volume_user(volume).is_some() {
         return Err(BrokenRule::Writer);
     }
@@ -121,7 +127,8 @@ fn check_tasks(state: &State, volume: &Volume) -> Result<(), BrokenRule> {
 
 /// A new volume, and the new target of an operation, take the name on their node.
 fn check_names(state: &State, volume: &Volume, before: Option<&Volume>) -> Result<(), BrokenRule> {
-    let target = |it: &Volume| it.status.operation.as_ref().map(|it| it.target);
+    let target =
+        |volume: &Volume| volume.status.operation.as_ref().map(|operation| operation.target);
     let new_target = target(volume).filter(|id| before.and_then(target) != Some(*id));
     let new_holder = before.is_none().then_some(volume.node_id);
     let is_taken = |node: NodeId| {

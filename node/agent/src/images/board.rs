@@ -91,7 +91,8 @@ impl Board {
 
     /// Notes an offer. One that makes no sense is ignored.
     pub(super) fn offer(&mut self, peer: NodeId, piece: Piece, hash: PieceHash, now_ms: u64) {
-        let exists = self.counts.get(usize::from(piece.blob)).is_some_and(|it| piece.index < *it);
+        let exists =
+            self.counts.get(usize::from(piece.blob)).is_some_and(|count| piece.index < *count);
         if exists && self.peers.contains_key(&peer) && !self.done.contains(&piece) {
             let new = || Slot { bids: Vec::new(), asked: false, lot: scatter((self.salt, piece)) };
             let bids = &mut self.offered.entry(piece).or_insert_with(new).bids;

@@ -46,9 +46,10 @@ pub(super) enum Course {
 /// `guide` is `None` while no leader answers. `idle_ms` is the time since anything arrived.
 pub(super) fn course(guide: Option<&DownloadPlan>, registry: RegistryUse, idle_ms: u64) -> Course {
     let grace_ms = if guide.is_some() { ABANDONED_AFTER_MS } else { STARVED_AFTER_MS };
-    let is_alone = guide.is_some_and(|it| it.settled && !it.sources.iter().any(|it| it.origin));
+    let is_alone = guide
+        .is_some_and(|guide| guide.settled && !guide.sources.iter().any(|source| source.origin));
     match registry {
-        RegistryUse::Able if guide.is_some_and(|it| it.fetch) || idle_ms >= grace_ms => {
+        RegistryUse::Able if guide.is_some_and(|guide| guide.fetch) || idle_ms >= grace_ms => {
             Course::Fetch
         }
         RegistryUse::Unable if is_alone || idle_ms >= ABANDONED_AFTER_MS => Course::GiveUp,

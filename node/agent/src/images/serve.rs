@@ -99,8 +99,8 @@ impl PieceServer {
                     .await
             }
             Some(PeerRequest::Piece { image, blob, index, hash, scarce }) => {
-                let is_permitted = |it: &Arc<PieceStore>| {
-                    it.permitted_keys.lock().contains(&caller.public_key_digest)
+                let is_permitted = |piece_store: &Arc<PieceStore>| {
+                    piece_store.permitted_keys.lock().contains(&caller.public_key_digest)
                 };
                 let piece_store = self.offered(&image).filter(is_permitted);
                 let Some(piece_store) = piece_store else {

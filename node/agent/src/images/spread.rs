@@ -179,7 +179,9 @@ impl Spread {
                 let Ok(mut naming) = names::claims(&link, &name).await else { return Ok(false) };
                 // If a manager made the image, only its claim counts. Another image of that name on a worker must not keep
                 // a task from starting.
-                if let Some(naming) = naming.as_mut().filter(|it| it.rank == Rank::MadeOnManager) {
+                if let Some(naming) =
+                    naming.as_mut().filter(|naming| naming.rank == Rank::MadeOnManager)
+                {
                     naming.claims.truncate(1);
                 }
                 let store = self.0.engine.image_store();

@@ -322,7 +322,8 @@ impl Transfer {
         let piece_store = PieceStore::new(inventory, &parts);
         piece_server.offer(&image, &piece_store);
         let withdrawal = piece_store.withdrawn.clone().drop_guard();
-        let board = Board::new(parts.iter().map(|it| pieces(it.bytes)).collect(), rand::random());
+        let board =
+            Board::new(parts.iter().map(|part| pieces(part.bytes)).collect(), rand::random());
         let (sender, news) = mpsc::channel(NEWS_MAX);
         let link = self.link.clone();
         let context =
@@ -454,7 +455,8 @@ impl Gathering<'_> {
                 let mut state = self.transfer.state.lock();
                 state.lose_registry(error.clone());
                 // A plain pull also tries the mirrors after this one.
-                if state.guide.iter().flat_map(|it| &it.sources).all(|it| !it.origin) {
+                if state.guide.iter().flat_map(|guide| &guide.sources).all(|source| !source.origin)
+                {
                     return Err(Failure::PullInstead(error));
                 }
             }

@@ -83,10 +83,10 @@ impl Search {
             let mut refused = BTreeSet::new();
             loop {
                 let session = *state.borrow_and_update();
-                let skip = |it: &SocketAddr| {
-                    matches!(session, SessionState::Open { addr, .. } if addr == *it)
-                        || unanswered.contains(it)
-                        || refused.contains(it)
+                let skip = |socket_addr: &SocketAddr| {
+                    matches!(session, SessionState::Open { addr, .. } if addr == *socket_addr)
+                        || unanswered.contains(socket_addr)
+                        || refused.contains(socket_addr)
                 };
                 let next = self.next(skip, &mut random);
                 if let Some(addr) = next {

@@ -110,7 +110,8 @@ fn cache_export(text: &str) -> ApiResult<Option<CacheExport>> {
 /// The type and attributes of each output. Without any, the image stays on this node.
 pub(crate) fn outputs(params: &Params) -> ApiResult<Vec<(String, BTreeMap<String, String>)>> {
     let outputs: Vec<shoal_wire::docker::image::BuildOutput> = json_param(params, "outputs")?;
-    let mut outputs: Vec<_> = outputs.into_iter().map(|it| (it.kind, it.attrs)).collect();
+    let mut outputs: Vec<_> =
+        outputs.into_iter().map(|output| (output.kind, output.attrs)).collect();
     if outputs.is_empty() {
         outputs.push(("moby".to_owned(), BTreeMap::new()));
     }

@@ -17,7 +17,9 @@ pub(crate) fn container_config(
         host_in::host_config(*body.host_config.unwrap_or_default(), &at.field("HostConfig"))?;
     let networks = endpoint_in::endpoints(body.networking_config, &at.field("NetworkingConfig"))?;
     let ports = body.exposed_ports.keys().map(|port| endpoint_in::port(port));
-    let check = body.healthcheck.map(|it| common::read_healthcheck(it, &at.field("Healthcheck")));
+    let check = body
+        .healthcheck
+        .map(|healthcheck| common::read_healthcheck(healthcheck, &at.field("Healthcheck")));
     let config = ContainerConfig {
         image: body.image,
         hostname: body.hostname,

@@ -41,8 +41,8 @@ pub(crate) fn summary(
             annotations: annotations.unwrap_or_default(),
         },
         health: version.since(52).then(|| wire::Health {
-            status: health.map_or("none", |it| it.status.as_str()).into(),
-            failing_streak: health.map_or(0, |it| it.failing_streak),
+            status: health.map_or("none", |health| health.status.as_str()).into(),
+            failing_streak: health.map_or(0, |health| health.failing_streak),
             log: None,
         }),
         network_settings: wire::NetworkSummary { networks: endpoint_out::networks(info, version) },
@@ -58,7 +58,7 @@ fn ports(info: &ContainerInfo) -> Vec<wire::PortSummary> {
         info.state.status.is_running() && !published.iter().any(|known| known.container == **port)
     });
     let published =
-        published.iter().map(|it| (&it.container, Some(it.host_ip), Some(it.host_port)));
+        published.iter().map(|port| (&port.container, Some(port.host_ip), Some(port.host_port)));
     let all = published.chain(declared.map(|port| (port, None, None)));
     all.map(|(port, ip, public_port)| wire::PortSummary {
         ip: text(ip),

@@ -29,7 +29,11 @@ pub(super) fn host_config(info: &ContainerInfo) -> wire::HostConfig {
         auto_remove: host.auto_remove,
         volume_driver: host.volume_driver.clone(),
         volumes_from: non_empty(host.volumes_from.clone()),
-        console_size: Some(host.console_size.map_or([0, 0], |it| [it.height, it.width]).into()),
+        console_size: Some(
+            host.console_size
+                .map_or([0, 0], |terminal_size| [terminal_size.height, terminal_size.width])
+                .into(),
+        ),
         annotations: host.annotations.clone(),
         cap_add: non_empty(host.cap_add.clone()),
         cap_drop: non_empty(host.cap_drop.clone()),

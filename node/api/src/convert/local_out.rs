@@ -105,7 +105,11 @@ pub(crate) fn info(info: EngineInfo, policy: &Policy, version: ApiVersion) -> wi
         init_commit: commit,
         security_options: policy.security_options(),
         firewall_backend: version.since(49).then(|| wire::Firewall { driver: "nftables".into() }),
-        cdi_spec_dirs: policy.cdi_spec_dirs().iter().map(|it| it.display().to_string()).collect(),
+        cdi_spec_dirs: policy
+            .cdi_spec_dirs()
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect(),
         discovered_devices: policy.cdi_devices().into_iter().map(device).collect(),
         warnings: non_empty(info.warnings),
         ..wire::Info::default()

@@ -151,7 +151,7 @@ pub(crate) fn write(mount: &ContainerMount) -> wire::Mount {
         }
         MountSource::Common(MountKind::Tmpfs { size_bytes, mode }) => {
             let options =
-                tmpfs_flags.iter().map(|it| it.splitn(2, '=').map(str::to_owned).collect());
+                tmpfs_flags.iter().map(|flag| flag.splitn(2, '=').map(str::to_owned).collect());
             out.tmpfs_options = wire::TmpfsOptions { size_bytes, mode, options: options.collect() };
             (MountType::Tmpfs, String::new())
         }

@@ -109,15 +109,18 @@ pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
             ..NetworkSpec::default()
         };
         let services = state.services.values();
-        let services = services.filter(|it| it.networks.iter().any(|own| own.network_id == id));
+        let services =
+            services.filter(|service| service.networks.iter().any(|own| own.network_id == id));
         let vip = |vips: &[ServiceVip]| vips.iter().find(|vip| vip.network_id == id).copied();
         let ends = state.endpoints.values();
         NetworkView {
             network: Network { id, meta: Meta::default(), spec, subnets: network.subnets },
             leases: Vec::new(),
-            services: services.map(|it| (it.id, it.name.clone(), vip(&it.vips))).collect(),
+            services: services
+                .map(|service| (service.id, service.name.clone(), vip(&service.vips)))
+                .collect(),
             endpoints: ends
-                .filter(|it| it.endpoints.iter().any(|end| end.network_id == id))
+                .filter(|endpoint| endpoint.endpoints.iter().any(|end| end.network_id == id))
                 .cloned()
                 .collect(),
         }

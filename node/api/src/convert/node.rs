@@ -83,7 +83,7 @@ fn description(description: &NodeDescription) -> wire::NodeDescription {
     // Swarm shows the kernel's name of the machine here, not the OCI's.
     let architecture = kernel_architecture(&description.architecture).to_owned();
     let mut volumes = vec!["local"];
-    volumes.extend(description.volumes.plugins.iter().map(|it| it.name.as_str()));
+    volumes.extend(description.volumes.plugins.iter().map(|plugin| plugin.name.as_str()));
     let kinds =
         [("Log", &LOG_DRIVERS[..]), ("Network", &NETWORK_DRIVERS[..]), ("Volume", &volumes[..])];
     let plugins = kinds.into_iter().flat_map(|(kind, names)| {
@@ -101,6 +101,6 @@ fn description(description: &NodeDescription) -> wire::NodeDescription {
             plugins: plugins.collect(),
             labels: description.engine_labels.clone(),
         },
-        tls_info: Some(trust.map(|it| tls_info(it, &it.root_der)).unwrap_or_default()),
+        tls_info: Some(trust.map(|trust| tls_info(trust, &trust.root_der)).unwrap_or_default()),
     }
 }

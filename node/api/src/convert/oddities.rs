@@ -33,13 +33,15 @@ pub(super) fn settle(spec: &mut ServiceSpec, networks: &mut [NamedNetwork]) -> V
         warn("a label without a name was left out");
     }
     task(&mut spec.task, &mut warn);
-    networks.iter_mut().for_each(|it| network(it, &mut warn));
+    networks.iter_mut().for_each(|other| network(other, &mut warn));
     warnings
 }
 
 fn task(spec: &mut TaskSpec, warn: &mut dyn FnMut(&str)) {
     spec.resources.pids_limit = spec.resources.pids_limit.max(0);
-    if let Some(log) = spec.log_driver.take_if(|it| CLOUD_LOG_DRIVERS.contains(&it.name.as_str())) {
+    if let Some(log) =
+        spec.log_driver.take_if(|driver| CLOUD_LOG_DRIVERS.contains(&driver.name.as_str()))
+    {
         warn(&format!("there is no log driver `{}`: the default of each node is used", log.name));
     }
     // A variable that is not set leaves such entries in a stack file.
@@ -51,7 +53,7 @@ fn task(spec: &mut TaskSpec, warn: &mut dyn FnMut(&str)) {
             warn("an incomplete entry of the hosts or of the DNS settings was left out");
         }
     }
-    for used in spec.container.secrets.iter_mut().filter(|it| it.mode > PERMISSION_BITS) {
+    for used in spec.container.secrets.iter_mut().filter(|secret| secret.mode > PERMISSION_BITS) {
         let kind = used.kind;
         let name = used.name.escape_debug();
         let given = used.mode;

@@ -77,8 +77,12 @@ pub(crate) fn write(route: &RouteSpec) -> wire::Route {
         },
         allow: options.allow.clone(),
         basic_auth: route.basic_auth.clone(),
-        forward_auth: auth.map(|it| format!("{}:{}{}", it.service, it.port, it.path)),
-        auth_headers: auth.map(|it| it.copy_headers.clone()).unwrap_or_default(),
+        forward_auth: auth.map(|forward_auth| {
+            format!("{}:{}{}", forward_auth.service, forward_auth.port, forward_auth.path)
+        }),
+        auth_headers: auth
+            .map(|forward_auth| forward_auth.copy_headers.clone())
+            .unwrap_or_default(),
         headers: options.response_headers.iter().cloned().collect(),
         sticky_cookie: options.sticky_cookie.clone(),
         max_body_bytes: options.body_bytes_max,

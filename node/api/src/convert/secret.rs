@@ -23,7 +23,8 @@ pub(crate) fn read(
     at: &Place,
 ) -> ApiResult<(Box<SecretSpec>, Redacted<Vec<u8>>)> {
     body.labels_to_settings().map_err(|err| at.label_error(err))?;
-    let on_change = body.shoal.on_change.map_or(Ok(OnChange::Restart), |it| it.parse());
+    let on_change =
+        body.shoal.on_change.map_or(Ok(OnChange::Restart), |on_change| on_change.parse());
     let on_change = on_change.map_err(|why| at.error("Shoal.OnChange", why))?;
     let Driver { name: driver, options } = body.templating.unwrap_or_default();
     let templated = driver.eq_ignore_ascii_case(GOLANG);

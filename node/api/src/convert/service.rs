@@ -59,7 +59,7 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
         previous_spec: service
             .previous_spec
             .as_deref()
-            .map(|it| for_client(service_spec::write(it)).into()),
+            .map(|spec| for_client(service_spec::write(spec)).into()),
         update_status: service.update_status.as_ref().map(update_status),
         job_status: service.spec.job.map(|_| wire::JobStatus {
             job_iteration: Version { index: service.spec_version },
@@ -113,7 +113,11 @@ fn rebalance_status(rebalance: &Rebalance) -> wire::RebalanceStatus {
         requested: rebalance.requested_at.is_some(),
         moving: rebalance.current.is_some(),
         moved_tasks: rebalance.moved,
-        failure: rebalance.failure.as_ref().map(|it| it.reason.clone()).unwrap_or_default(),
+        failure: rebalance
+            .failure
+            .as_ref()
+            .map(|failure| failure.reason.clone())
+            .unwrap_or_default(),
     }
 }
 

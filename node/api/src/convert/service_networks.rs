@@ -37,12 +37,18 @@ pub(super) fn write(spec: &TaskSpec) -> Vec<NetworkAttachmentConfig> {
     if let Some(network) = spec.node_network {
         return vec![entry(network.as_str().to_owned(), &[], None)];
     }
-    let overlays = spec.networks.iter().map(|it| {
-        entry(it.network_id.to_string(), &it.aliases, spec.network_options.get(&it.network_id))
+    let overlays = spec.networks.iter().map(|network| {
+        entry(
+            network.network_id.to_string(),
+            &network.aliases,
+            spec.network_options.get(&network.network_id),
+        )
     });
     let local = spec.local_networks.iter();
     overlays
-        .chain(local.map(|it| entry(it.network_id.to_string(), &it.aliases, Some(&it.options))))
+        .chain(local.map(|network| {
+            entry(network.network_id.to_string(), &network.aliases, Some(&network.options))
+        }))
         .collect()
 }
 

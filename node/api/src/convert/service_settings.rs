@@ -48,9 +48,11 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
     let schedule = spec.schedule.as_ref();
     let container = &spec.task.container;
     ServiceSettings {
-        schedule: schedule.map(|it| it.times.clone()),
-        time_zone: schedule.map(|it| it.zone.name.clone()).filter(|name| !name.is_empty()),
-        overlap: schedule.map(|it| it.overlap.mirror()),
+        schedule: schedule.map(|schedule| schedule.times.clone()),
+        time_zone: schedule
+            .map(|schedule| schedule.zone.name.clone())
+            .filter(|name| !name.is_empty()),
+        overlap: schedule.map(|schedule| schedule.overlap.mirror()),
         on_partition: spec.on_partition.map(|it| it.mirror()),
         down_limit_ms: spec.down_limit_ms,
         near: write_affinities(spec, AffinityKind::Near),
@@ -87,9 +89,13 @@ fn read_affinities(all: Vec<WireAffinity>, kind: AffinityKind) -> impl Iterator<
 }
 
 pub(super) fn write_affinities(spec: &ServiceSpec, kind: AffinityKind) -> Vec<WireAffinity> {
-    let own = spec.affinities.iter().filter(|it| it.kind == kind).cloned();
-    own.map(|it| WireAffinity { service: it.service, by: it.label, prefer: it.is_preference })
-        .collect()
+    let own = spec.affinities.iter().filter(|affinity| affinity.kind == kind).cloned();
+    own.map(|affinity| WireAffinity {
+        service: affinity.service,
+        by: affinity.label,
+        prefer: affinity.is_preference,
+    })
+    .collect()
 }
 
 fn read_schedule(settings: &ServiceSettings, at: &Place) -> ApiResult<Option<Schedule>> {

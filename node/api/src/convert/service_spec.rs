@@ -115,11 +115,12 @@ pub(super) fn write_whole(spec: &ServiceSpec) -> wire::ServiceSpec {
 }
 
 fn read_mode(mode: &wire::ServiceMode, at: &Place) -> ApiResult<(ServiceMode, Option<Job>)> {
-    let replicated =
-        |it: &wire::Replicated| ServiceMode::Replicated { replicas: it.replicas.unwrap_or(1) };
-    let job = |it: &wire::ReplicatedJob| {
-        let max_concurrent = it.max_concurrent.unwrap_or(1);
-        let replicas = it.total_completions.unwrap_or(max_concurrent);
+    let replicated = |replicated: &wire::Replicated| ServiceMode::Replicated {
+        replicas: replicated.replicas.unwrap_or(1),
+    };
+    let job = |replicated_job: &wire::ReplicatedJob| {
+        let max_concurrent = replicated_job.max_concurrent.unwrap_or(1);
+        let replicas = replicated_job.total_completions.unwrap_or(max_concurrent);
         (ServiceMode::Replicated { replicas }, Some(Job { max_concurrent }))
     };
     let unlimited = Some(Job { max_concurrent: u64::MAX });

@@ -18,8 +18,8 @@ pub(crate) fn stats(
         id: id.to_string(),
         name: format!("/{name}"),
         os_type: "linux".into(),
-        read: rfc3339_or_never(sample.map(|it| it.read)),
-        preread: rfc3339_or_never(before.map(|it| it.read)),
+        read: rfc3339_or_never(sample.map(|sample| sample.read)),
+        preread: rfc3339_or_never(before.map(|container_stats| container_stats.read)),
         pids_stats: wire::PidsStats { current: now.pids, limit: now.pids_limit },
         cpu_stats: cpu(now),
         precpu_stats: cpu(before.unwrap_or(&zero)),
@@ -28,7 +28,7 @@ pub(crate) fn stats(
             max_usage: now.memory_peak_bytes,
             failcnt: now.memory_failures,
             limit: now.memory_limit_bytes,
-            stats: sample.map(|it| it.memory_counters.clone()),
+            stats: sample.map(|sample| sample.memory_counters.clone()),
         },
         blkio_stats: block_devices(sample),
         networks: networks.collect(),
@@ -56,11 +56,11 @@ fn cpu(sample: &ContainerStats) -> wire::CpuStats {
 
 fn block_devices(sample: Option<&ContainerStats>) -> wire::BlkioStats {
     // Only cgroup v1 counts time by CPU. It also spells the operations with a capital.
-    let is_v1 = sample.is_some_and(|it| !it.per_cpu_ns.is_empty());
+    let is_v1 = sample.is_some_and(|sample| !sample.per_cpu_ns.is_empty());
     let (read, write) = if is_v1 { ("Read", "Write") } else { ("read", "write") };
     let mut bytes = Vec::new();
     let mut operations = Vec::new();
-    for device in sample.iter().flat_map(|it| &it.block_devices) {
+    for device in sample.iter().flat_map(|container_stats| &container_stats.block_devices) {
         let row = |op: &str, value: u64| wire::BlkioEntry {
             major: device.major,
             minor: device.minor,

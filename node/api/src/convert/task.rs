@@ -103,7 +103,8 @@ fn exit(exit: &ExitRecord) -> wire::Exit {
 /// `network` is `None` if it was removed.
 pub(super) fn attachment(end: &Endpoint, network: Option<&Network>) -> wire::NetworkAttachment {
     let prefix = network.map_or(32, |network| network.subnets.ipv4.prefix_len());
-    let prefix_ipv6 = network.and_then(|it| it.subnets.ipv6).map_or(128, |it| it.prefix_len());
+    let prefix_ipv6 =
+        network.and_then(|network| network.subnets.ipv6).map_or(128, |it| it.prefix_len());
     let ipv6 = end.ipv6.map(|ipv6| format!("{ipv6}/{prefix_ipv6}"));
     wire::NetworkAttachment {
         network: wire::SwarmNetwork {

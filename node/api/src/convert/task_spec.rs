@@ -35,7 +35,9 @@ pub(super) fn read(spec: wire::TaskSpec, at: &Place) -> ApiResult<(TaskSpec, Vec
             window_ns: restart.window,
         },
         placement: read_placement(spec.placement.unwrap_or_default(), at),
-        log_driver: spec.log_driver.map(|it| LogDriver { name: it.name, options: it.options }),
+        log_driver: spec
+            .log_driver
+            .map(|driver| LogDriver { name: driver.name, options: driver.options }),
         force_update: spec.force_update,
         ..TaskSpec::default()
     };
@@ -54,7 +56,8 @@ pub(super) fn write(spec: &TaskSpec) -> wire::TaskSpec {
             window: spec.restart.window_ns,
         }),
         placement: Some(write_placement(&spec.placement)),
-        log_driver: log_driver.map(|it| wire::LogDriver { name: it.name, options: it.options }),
+        log_driver: log_driver
+            .map(|driver| wire::LogDriver { name: driver.name, options: driver.options }),
         force_update: spec.force_update,
         networks: service_networks::write(spec),
         runtime: "container".to_owned(),
@@ -81,9 +84,9 @@ fn read_container(spec: wire::ContainerSpec, at: &Place) -> ApiResult<ContainerS
             }
             Some(common::read_healthcheck(check, &at.field("Healthcheck"))?)
         }
-        (None, alias) => {
-            alias.map(|it| common::read_healthcheck(it, &at.field("HealthCheck"))).transpose()?
-        }
+        (None, alias) => alias
+            .map(|alias| common::read_healthcheck(alias, &at.field("HealthCheck")))
+            .transpose()?,
     };
     let privileges = spec.privileges.unwrap_or_default();
     let (mounts, image_mounts) = mount::of_service(spec.mounts, at)?;
@@ -177,7 +180,7 @@ fn read_security_options(privileges: wire::Privileges, at: &Place) -> ApiResult<
             (seccomp.mode == SeccompMode::Unconfined).then(|| "seccomp=unconfined".to_owned()),
         );
     }
-    if privileges.app_armor.is_some_and(|it| it.mode == AppArmorMode::Disabled) {
+    if privileges.app_armor.is_some_and(|app_armor| app_armor.mode == AppArmorMode::Disabled) {
         options.push("apparmor=unconfined".to_owned());
     }
     let wire::SelinuxContext { disable, user, role, kind, level } =
@@ -205,8 +208,11 @@ fn write_privileges(spec: &ContainerSpec) -> Option<wire::Privileges> {
 }
 
 fn read_placement(placement: wire::Placement, at: &Place) -> Placement {
-    let spread: Vec<_> =
-        placement.preferences.into_iter().map(|it| it.spread.spread_descriptor).collect();
+    let spread: Vec<_> = placement
+        .preferences
+        .into_iter()
+        .map(|preference| preference.spread.spread_descriptor)
+        .collect();
     // Docker takes any text, so stack files have such entries.
     let is_known =
         |text: &str| ["node.", "engine.labels."].iter().any(|start| text.starts_with(start));

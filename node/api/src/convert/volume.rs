@@ -31,9 +31,10 @@ pub(crate) struct Surroundings {
 
 impl Surroundings {
     pub(crate) fn new(nodes: Vec<NodeView>, services: Vec<ServiceView>) -> Self {
-        let services = services.into_iter().map(|it| it.service).filter(|it| !it.pending_delete);
+        let services =
+            services.into_iter().map(|service| service.service).filter(|it| !it.pending_delete);
         Self {
-            nodes: nodes.into_iter().map(|it| (it.node.id, it.node)).collect(),
+            nodes: nodes.into_iter().map(|node| (node.node.id, node.node)).collect(),
             services: services.map(|it| (it.id, it)).collect(),
         }
     }
@@ -215,9 +216,9 @@ fn write_failed_rehearsal(failure: &FailedRehearsal) -> restore::FailedRehearsal
 
 fn write_operation(volume: &Volume, operation: &Operation, node: String) -> wire::VolumeOperation {
     // After the switch the target is the holder in any case, and only the former data tells where it came from.
-    let former = volume.status.former.iter().find(|it| it.epoch + 1 == volume.epoch);
+    let former = volume.status.former.iter().find(|former| former.epoch + 1 == volume.epoch);
     let former = former.filter(|_| operation.step == Step::Activating);
-    let stays = former.map_or(volume.node_id, |it| it.node_id) == operation.target;
+    let stays = former.map_or(volume.node_id, |former| former.node_id) == operation.target;
     wire::VolumeOperation {
         id: operation.id.to_string(),
         kind: match kind(&operation.source) {
@@ -264,32 +265,32 @@ pub(crate) fn repository(location: String, secret: Option<String>) -> Repository
 
 /// Fills in the defaults. The leader checks the values.
 pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResult<VolumePolicy> {
-    if policy.backup.as_ref().is_some_and(|it| it.to.is_empty()) {
+    if policy.backup.as_ref().is_some_and(|backup| backup.to.is_empty()) {
         return Err(at.error("Backup.To", "a backup needs a repository"));
     }
-    let backup = policy.backup.map(|it| BackupPolicy {
-        repository: repository(it.to, it.secret),
-        schedule: it.schedule.map(|times| Schedule {
+    let backup = policy.backup.map(|backup| BackupPolicy {
+        repository: repository(backup.to, backup.secret),
+        schedule: backup.schedule.map(|times| Schedule {
             times,
             zone: Zone::named(""),
             overlap: Overlap::Skip,
         }),
         keep: Retention {
-            last: it.keep_last,
-            hourly: it.keep_hourly,
-            daily: it.keep_daily,
-            weekly: it.keep_weekly,
-            monthly: it.keep_monthly,
-            yearly: it.keep_yearly,
-            all_for: it.keep_all_for_ms.map(Duration::from_millis),
+            last: backup.keep_last,
+            hourly: backup.keep_hourly,
+            daily: backup.keep_daily,
+            weekly: backup.keep_weekly,
+            monthly: backup.keep_monthly,
+            yearly: backup.keep_yearly,
+            all_for: backup.keep_all_for_ms.map(Duration::from_millis),
         },
-        pause_max: it.max_pause_ms.map_or(PAUSE_MAX_DEFAULT, Duration::from_millis),
-        before: it.before,
-        after: it.after,
-        verify: it.verify,
-        verify_every: it.verify_every_ms.map(Duration::from_millis),
-        check_every: it.check_every_ms.map(Duration::from_millis),
-        size_bytes_min: it.min_size_bytes,
+        pause_max: backup.max_pause_ms.map_or(PAUSE_MAX_DEFAULT, Duration::from_millis),
+        before: backup.before,
+        after: backup.after,
+        verify: backup.verify,
+        verify_every: backup.verify_every_ms.map(Duration::from_millis),
+        check_every: backup.check_every_ms.map(Duration::from_millis),
+        size_bytes_min: backup.min_size_bytes,
     });
     let copies = policy.copies.map(|it| CopyPolicy {
         count: it.count,
@@ -317,31 +318,31 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
 }
 
 pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
-    let backup = policy.backup.clone().map(|it| settings::BackupPolicy {
-        to: it.repository.location,
-        secret: Some(it.repository.secret),
-        schedule: it.schedule.map(|it| it.times),
-        keep_last: it.keep.last,
-        keep_hourly: it.keep.hourly,
-        keep_daily: it.keep.daily,
-        keep_weekly: it.keep.weekly,
-        keep_monthly: it.keep.monthly,
-        keep_yearly: it.keep.yearly,
-        keep_all_for_ms: it.keep.all_for.map(millis),
-        check_every_ms: it.check_every.map(millis),
-        min_size_bytes: it.size_bytes_min,
-        max_pause_ms: Some(millis(it.pause_max)),
-        before: it.before,
-        after: it.after,
-        verify: it.verify,
-        verify_every_ms: it.verify_every.map(millis),
+    let backup = policy.backup.clone().map(|backup| settings::BackupPolicy {
+        to: backup.repository.location,
+        secret: Some(backup.repository.secret),
+        schedule: backup.schedule.map(|schedule| schedule.times),
+        keep_last: backup.keep.last,
+        keep_hourly: backup.keep.hourly,
+        keep_daily: backup.keep.daily,
+        keep_weekly: backup.keep.weekly,
+        keep_monthly: backup.keep.monthly,
+        keep_yearly: backup.keep.yearly,
+        keep_all_for_ms: backup.keep.all_for.map(millis),
+        check_every_ms: backup.check_every.map(millis),
+        min_size_bytes: backup.size_bytes_min,
+        max_pause_ms: Some(millis(backup.pause_max)),
+        before: backup.before,
+        after: backup.after,
+        verify: backup.verify,
+        verify_every_ms: backup.verify_every.map(millis),
     });
-    let copies = policy.copies.as_ref().map(|it| settings::CopyPolicy {
-        count: it.count,
-        every_ms: Some(millis(it.every)),
-        size_bytes: it.size_bytes.unwrap_or(0),
-        bytes_per_second: it.bytes_per_second_max.unwrap_or(0),
-        failover_within_ms: it.failover_within.map_or(0, millis),
+    let copies = policy.copies.as_ref().map(|copies| settings::CopyPolicy {
+        count: copies.count,
+        every_ms: Some(millis(copies.every)),
+        size_bytes: copies.size_bytes.unwrap_or(0),
+        bytes_per_second: copies.bytes_per_second_max.unwrap_or(0),
+        failover_within_ms: copies.failover_within.map_or(0, millis),
     });
     let snapshots = match policy.snapshots {
         Snapshots::Unset => None,

@@ -92,7 +92,8 @@ fn parameters(description: &Description, requests: &mut SchemaGenerator) -> Vec<
     let query = (description.query)(requests).unwrap_or_default();
     let required = query.get("required").and_then(Value::as_array);
     for (name, schema) in query.get("properties").and_then(Value::as_object).into_iter().flatten() {
-        let is_required = required.is_some_and(|names| names.iter().any(|it| it == name.as_str()));
+        let is_required =
+            required.is_some_and(|names| names.iter().any(|other| other == name.as_str()));
         all.push(parameter(name, "query", is_required, schema.clone()));
     }
     all

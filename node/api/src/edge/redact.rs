@@ -131,9 +131,10 @@ impl Redact for Cluster {
             version_before_key: None,
             former_managers: self.former_managers,
             single_use_tokens: Vec::new(),
-            backup_policy: self
-                .backup_policy
-                .map(|it| ClusterBackupPolicy { repository: it.repository.redacted(), ..it }),
+            backup_policy: self.backup_policy.map(|policy| ClusterBackupPolicy {
+                repository: policy.repository.redacted(),
+                ..policy
+            }),
             backups: self.backups.redacted(),
             rehearsals: self.rehearsals.redacted(),
         }
@@ -154,7 +155,8 @@ impl Redact for ServiceView {
 
 impl Redact for Service {
     fn redacted(self) -> Self {
-        let status = |it: UpdateStatus| UpdateStatus { message: hidden(&it.message), ..it };
+        let status =
+            |status: UpdateStatus| UpdateStatus { message: hidden(&status.message), ..status };
         Self {
             id: self.id,
             meta: self.meta,
@@ -190,7 +192,8 @@ impl Redact for Automation {
 
 impl Redact for Rebalance {
     fn redacted(self) -> Self {
-        let failure = self.failure.map(|it| FailedMove { reason: hidden(&it.reason), ..it });
+        let failure =
+            self.failure.map(|failure| FailedMove { reason: hidden(&failure.reason), ..failure });
         Self { requested_at: self.requested_at, current: self.current, moved: self.moved, failure }
     }
 }
@@ -308,7 +311,9 @@ impl Redact for TaskSpec {
             resources: self.resources,
             restart: self.restart,
             placement: self.placement,
-            log_driver: self.log_driver.map(|it| LogDriver { name: it.name, ..Default::default() }),
+            log_driver: self
+                .log_driver
+                .map(|driver| LogDriver { name: driver.name, ..Default::default() }),
             force_update: self.force_update,
             networks: self.networks,
             node_network: self.node_network,
@@ -394,17 +399,17 @@ impl Redact for Volume {
 
 impl Redact for VolumePolicy {
     fn redacted(self) -> Self {
-        let backup = self.backup.map(|it| BackupPolicy {
-            repository: it.repository.redacted(),
-            schedule: it.schedule,
-            keep: it.keep,
-            pause_max: it.pause_max,
-            before: it.before.as_deref().map(hidden),
-            after: it.after.as_deref().map(hidden),
-            verify: it.verify.as_deref().map(hidden),
-            verify_every: it.verify_every,
-            check_every: it.check_every,
-            size_bytes_min: it.size_bytes_min,
+        let backup = self.backup.map(|backup| BackupPolicy {
+            repository: backup.repository.redacted(),
+            schedule: backup.schedule,
+            keep: backup.keep,
+            pause_max: backup.pause_max,
+            before: backup.before.as_deref().map(hidden),
+            after: backup.after.as_deref().map(hidden),
+            verify: backup.verify.as_deref().map(hidden),
+            verify_every: backup.verify_every,
+            check_every: backup.check_every,
+            size_bytes_min: backup.size_bytes_min,
         });
         Self {
             backup,
@@ -420,9 +425,9 @@ impl Redact for VolumePolicy {
 impl Redact for VolumeStatus {
     fn redacted(mut self) -> Self {
         // Errors quote locations and the names of files. No route shows an operation's source.
-        let texts = (self.copies.iter_mut().filter_map(|it| it.problem.as_mut()))
+        let texts = (self.copies.iter_mut().filter_map(|copy| copy.problem.as_mut()))
             .chain(self.problem.as_mut())
-            .chain(self.last_operation.iter_mut().filter_map(|it| it.error.as_mut()));
+            .chain(self.last_operation.iter_mut().filter_map(|operation| operation.error.as_mut()));
         texts.for_each(|text| *text = hidden(text));
         Self { backups: self.backups.redacted(), rehearsals: self.rehearsals.redacted(), ..self }
     }

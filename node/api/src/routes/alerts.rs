@@ -184,8 +184,8 @@ fn receiver_out(Receiver { spec, outbox, .. }: Receiver) -> wire::Receiver {
         quotes: spec.gets_quotes,
         queued: outbox.queue.len() as u64,
         delivered_at: outbox.delivered_at.map(Timestamp::rfc3339),
-        failing_since: outbox.trouble.as_ref().map(|it| it.since.rfc3339()),
-        problem: outbox.trouble.map(|it| it.message),
+        failing_since: outbox.trouble.as_ref().map(|trouble| trouble.since.rfc3339()),
+        problem: outbox.trouble.map(|trouble| trouble.message),
     }
 }
 
@@ -199,11 +199,11 @@ fn kind_in(word: &str) -> ApiResult<ConditionKind> {
 fn silence_out(Silence { id, spec, until, author, .. }: Silence) -> wire::Silence {
     wire::Silence {
         id: id.to_string(),
-        kind: spec.kind.map(|it| it.to_string()),
+        kind: spec.kind.map(|kind| kind.to_string()),
         subject: spec.subject,
         until: until.rfc3339(),
         comment: spec.comment,
-        author: author.map(|it| it.to_string()),
+        author: author.map(|author| author.to_string()),
     }
 }
 

@@ -102,7 +102,11 @@ fn certificate_out(certificate: &Certificate, now: Timestamp) -> wire::Certifica
             chain: issued.chain_der.iter().map(|der| pem("CERTIFICATE", der)).collect(),
         }),
         order: certificate.order.as_ref().map(|order| order.url.clone()),
-        retry_at: certificate.trouble.as_ref().and_then(|it| it.retry_at).map(Timestamp::rfc3339),
+        retry_at: certificate
+            .trouble
+            .as_ref()
+            .and_then(|trouble| trouble.retry_at)
+            .map(Timestamp::rfc3339),
         rotating: !certificate.exposed.is_empty(),
         unrevoked: certificate.has_unrevoked,
     }

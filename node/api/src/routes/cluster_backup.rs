@@ -34,19 +34,19 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn inspect(api: Api, _: V1) -> ApiResult<wire::ClusterBackups> {
     let cluster = cluster::cluster(&api).await?;
-    let policy = cluster.backup_policy.map(|it| wire::ClusterBackupPolicy {
-        to: it.repository.location,
-        secret: Some(it.repository.secret),
-        schedule: it.schedule.map(|it| it.times),
-        keep_last: it.keep.last,
-        keep_hourly: it.keep.hourly,
-        keep_daily: it.keep.daily,
-        keep_weekly: it.keep.weekly,
-        keep_monthly: it.keep.monthly,
-        keep_yearly: it.keep.yearly,
-        keep_all_for_ms: it.keep.all_for.map(millis),
-        check_every_ms: it.check_every.map(millis),
-        verify_every_ms: it.verify_every.map(millis),
+    let policy = cluster.backup_policy.map(|policy| wire::ClusterBackupPolicy {
+        to: policy.repository.location,
+        secret: Some(policy.repository.secret),
+        schedule: policy.schedule.map(|schedule| schedule.times),
+        keep_last: policy.keep.last,
+        keep_hourly: policy.keep.hourly,
+        keep_daily: policy.keep.daily,
+        keep_weekly: policy.keep.weekly,
+        keep_monthly: policy.keep.monthly,
+        keep_yearly: policy.keep.yearly,
+        keep_all_for_ms: policy.keep.all_for.map(millis),
+        check_every_ms: policy.check_every.map(millis),
+        verify_every_ms: policy.verify_every.map(millis),
     });
     Ok(wire::ClusterBackups {
         policy,

@@ -199,8 +199,8 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
     }
     let nodes = cluster::nodes(api).await?;
     let holder = |volume: &Volume| {
-        let node = nodes.iter().find(|it| it.node.id == volume.node_id);
-        node.map_or_else(|| volume.node_id.to_string(), |it| it.node.display_name())
+        let node = nodes.iter().find(|node| node.node.id == volume.node_id);
+        node.map_or_else(|| volume.node_id.to_string(), |node| node.node.display_name())
     };
     let all = Vec::from_iter(named.iter().map(|it| format!("`{name}@{}`", holder(it)))).join(", ");
     named.retain(|it| place.is_none_or(|at| holder(it) == at || it.node_id.to_string() == at));

@@ -44,20 +44,20 @@ async fn plan_label_routes(api: Api, call: V1<(), ClusterSettings>) -> ApiResult
 
 fn write(view: RouteView) -> wire::RouteStatus {
     let stored = view.certificate.as_ref();
-    let issued = stored.and_then(|it| it.issued.as_ref());
+    let issued = stored.and_then(|certificate| certificate.issued.as_ref());
     let certificate = wire::RouteCertificate {
         state: stored
-            .map_or(CertificateState::Pending, |it| it.state(crate::time::now()))
+            .map_or(CertificateState::Pending, |certificate| certificate.state(crate::time::now()))
             .to_string(),
-        issuer: issued.map(|it| it.issuer.clone()),
-        expires_at: issued.map(|it| crate::time::rfc3339(it.not_after)),
+        issuer: issued.map(|issued| issued.issuer.clone()),
+        expires_at: issued.map(|issued| crate::time::rfc3339(issued.not_after)),
     };
-    let backend = |it: RouteBackend| wire::RouteBackend {
-        task_id: it.task_id.to_string(),
-        name: it.name,
-        node_name: it.node_name,
-        requests: it.counters.requests,
-        errors: it.counters.errors,
+    let backend = |route_backend: RouteBackend| wire::RouteBackend {
+        task_id: route_backend.task_id.to_string(),
+        name: route_backend.name,
+        node_name: route_backend.node_name,
+        requests: route_backend.counters.requests,
+        errors: route_backend.counters.errors,
     };
     wire::RouteStatus {
         name: view.spec.key.to_string(),

@@ -102,7 +102,7 @@ fn node_logs(
     // Maps the task id that the node knows to the service and task ids that the client knows.
     let shown: BTreeMap<TaskId, (ServiceId, TaskId)> = tasks
         .iter()
-        .map(|task| (origin.map_or(task.id, |it| it.task_id), (task.service_id, task.id)))
+        .map(|task| (origin.map_or(task.id, |origin| origin.task_id), (task.service_id, task.id)))
         .collect();
     request.task_ids = shown.keys().copied().collect();
     let first = request.task_ids.first().copied().unwrap_or_default();

@@ -147,8 +147,11 @@ fn past(
     let here = tasks.filter(|task| task.node_id == Some(node_id) && !request.follow);
     // From the id that the node knows to what the client knows.
     let shown: BTreeMap<TaskId, _> = here
-        .map(|it| {
-            (sources.origin.map_or(it.id, |row| row.task_id), (it.service_id, it.slot, it.id))
+        .map(|task| {
+            (
+                sources.origin.map_or(task.id, |row| row.task_id),
+                (task.service_id, task.slot, task.id),
+            )
         })
         .collect();
     if shown.is_empty() && (request.removed_of.is_empty() || request.tail == Some(0)) {

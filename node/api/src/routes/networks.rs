@@ -124,7 +124,7 @@ async fn inspect_on_worker(api: &Api, text: &str, params: &Params) -> ApiResult 
     let around = Around {
         containers: api.engine.containers_in(&view.network.id.to_string()).await?,
         nodes: &[],
-        ports: state.services.values().map(|it| (it.id, it.ports.clone())).collect(),
+        ports: state.services.values().map(|service| (service.id, service.ports.clone())).collect(),
         verbose: params.flag("verbose"),
     };
     Ok(Json(network_out::inspect(view, &around)).into_response())

@@ -80,7 +80,8 @@ async fn put_in_force(api: Api, key: UnlockKey) -> ApiResult<()> {
 }
 
 fn parse_key(text: &str) -> ApiResult<UnlockKey> {
-    let bytes = text.trim().strip_prefix(KEY_PREFIX).and_then(|it| STANDARD_NO_PAD.decode(it).ok());
+    let bytes =
+        text.trim().strip_prefix(KEY_PREFIX).and_then(|rest| STANDARD_NO_PAD.decode(rest).ok());
     bytes.and_then(|bytes| bytes.try_into().ok()).map(Redacted).ok_or_else(|| {
         ApiError::bad_request(format!(
             "invalid key string: expected `{KEY_PREFIX}` and 43 characters"

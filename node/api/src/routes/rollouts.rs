@@ -67,7 +67,9 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
             read.keep_replicas_of(&stored.service.spec);
         }
         let mut spec = Box::new(complete(&api, read.resolve(&networks)?).await?);
-        for used in spec.task.container.secrets.iter_mut().filter(|it| it.id == SecretId::MIN) {
+        for used in
+            spec.task.container.secrets.iter_mut().filter(|secret| secret.id == SecretId::MIN)
+        {
             let missing = || ApiError::not_found(format!("{} not found: {}", used.kind, used.name));
             used.id = *secrets.get(&(used.kind, used.name.clone())).ok_or_else(missing)?;
         }
@@ -128,7 +130,10 @@ pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned:
         tasks: plan.tasks.into_iter().map(task).collect(),
         unlisted_tasks: plan.unlisted,
         kept_tasks: plan.kept,
-        serving_min: after.filter(|it| it.job.is_none()).and(before).map(|_| plan.serving_min),
+        serving_min: after
+            .filter(|after| after.job.is_none())
+            .and(before)
+            .map(|_| plan.serving_min),
         wait_seconds: plan.waits_s,
         next_run: plan.next_run.map(rfc3339),
         starts_run: plan.starts_run,
@@ -145,7 +150,7 @@ async fn history(api: Api, call: V1) -> ApiResult<Vec<wire::SpecVersion>> {
     let versions: Vec<_> = cluster::service(&api, &call.name).await?.service.versions().collect();
     let networks = network_names(&api).await?;
     let rows = versions.iter().map(|version| {
-        let before = versions.iter().find(|it| it.number + 1 == version.number);
+        let before = versions.iter().find(|other| other.number + 1 == version.number);
         wire::SpecVersion {
             version: version.number,
             created_at: rfc3339(version.created_at),

@@ -84,7 +84,8 @@ pub(super) async fn local_warnings(
     let mut warnings = image_volume_warnings(api, spec);
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
-    let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
+    let is_newly_routed =
+        !spec.routes.is_empty() && before.is_none_or(|spec| spec.routes.is_empty());
     if !ports.is_empty() || is_newly_routed {
         let closed = api.engine.port_warnings(&ports, is_newly_routed).await.into_iter();
         warnings.extend(

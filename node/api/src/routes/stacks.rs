@@ -130,7 +130,7 @@ fn answer(
     networks: &[(NetworkId, NetworkSpec)],
 ) -> wire::Deployed {
     let mut services: Vec<_> =
-        deployed.plans.into_iter().map(|it| write_plan(it, networks)).collect();
+        deployed.plans.into_iter().map(|plan| write_plan(plan, networks)).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     warnings.extend(deployed.warnings);
     wire::Deployed {
@@ -164,12 +164,14 @@ impl Reader<'_> {
             items.push(Item { place, content });
             ApiResult::Ok(())
         };
-        for network in body.networks.into_iter().filter(|it| NodeNetwork::named(&it.name).is_none())
+        for network in
+            body.networks.into_iter().filter(|network| NodeNetwork::named(&network.name).is_none())
         {
             add(network.place.clone(), self.network(network))?;
         }
-        let secrets = body.secrets.into_iter().map(|it| (SecretKind::Secret, it));
-        for (kind, it) in secrets.chain(body.configs.into_iter().map(|it| (SecretKind::Config, it)))
+        let secrets = body.secrets.into_iter().map(|secret| (SecretKind::Secret, secret));
+        for (kind, it) in
+            secrets.chain(body.configs.into_iter().map(|config| (SecretKind::Config, config)))
         {
             add(it.place.clone(), read_secret(kind, it))?;
         }

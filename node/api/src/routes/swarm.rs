@@ -102,7 +102,10 @@ async fn init(State(api): State<Api>, Typed(body, at): Typed<InitRequest>) -> Ap
         while let Ok(view) = cluster::node(&api, "self").await
             && (view.node.status.state != NodeState::Ready
                 || (view.node.mesh.is_none()
-                    && view.node.description.is_some_and(|it| it.wireguard.is_some())))
+                    && view
+                        .node
+                        .description
+                        .is_some_and(|description| description.wireguard.is_some())))
         {
             tokio::time::sleep(READY_PERIOD).await;
         }

@@ -147,8 +147,9 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
         "the new unlock key takes effect only after it has been read: run `shoal swarm unlock-key`".to_owned()
     });
     let trust = Some(cluster.trust());
-    let late =
-        level::names(&nodes, |node| node.description.as_ref().is_none_or(|it| it.trust != trust));
+    let late = level::names(&nodes, |node| {
+        node.description.as_ref().is_none_or(|description| description.trust != trust)
+    });
     let rotation = late.filter(|_| cluster.root_rotation.is_some());
     let rotation = rotation.map(|names| {
         format!("the rotation of the root certificate waits for {names}: start or remove them")
@@ -166,9 +167,9 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
         unheard.map(|(names, node)| format!("no contact with {names}: {}", node.status.message));
     let failure = &cluster.backups.last_failure;
     let success = cluster.backups.last_success.as_ref();
-    info.swarm.last_backup = success.map(|it| crate::time::rfc3339(it.at));
+    info.swarm.last_backup = success.map(|last_success| crate::time::rfc3339(last_success.at));
     info.swarm.last_rehearsal = cluster.rehearsals.proved_at.map(crate::time::rfc3339);
-    let failed = failure.as_ref().map(|it| format!("has failed: {}", it.reason));
+    let failed = failure.as_ref().map(|failure| format!("has failed: {}", failure.reason));
     let backup =
         failed.or_else(|| Some(format!("had trouble: {}", success?.made.warning.as_ref()?)));
     let backup = backup.map(|text| format!("the last backup of the cluster's state {text}"));

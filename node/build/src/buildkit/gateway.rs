@@ -212,8 +212,9 @@ async fn with_file<T: Send + 'static>(
 fn read_file(node: &Node, range: Option<gateway::FileRange>) -> io::Result<ReadFileResponse> {
     let mut file = node.open()?;
     let mut data = Vec::new();
-    let (offset, length) =
-        range.map_or((0, u64::MAX), |it| (it.offset.cast_unsigned(), it.length.cast_unsigned()));
+    let (offset, length) = range.map_or((0, u64::MAX), |range| {
+        (range.offset.cast_unsigned(), range.length.cast_unsigned())
+    });
     file.seek(io::SeekFrom::Start(offset))?;
     if file.take(length.min(FILE_BYTES_MAX + 1)).read_to_end(&mut data)? as u64 > FILE_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());

@@ -167,7 +167,8 @@ fn min_free_disk(options: &mut DaemonOptions, text: &str) -> Outcome {
 
 fn usage_period(options: &mut DaemonOptions, text: &str) -> Outcome {
     let period = text.parse().ok().map(Duration::from_secs);
-    let period = period.filter(|it| !it.is_zero() && *it <= shoal_history::usage::PERIOD_MAX);
+    let period =
+        period.filter(|period| !period.is_zero() && *period <= shoal_history::usage::PERIOD_MAX);
     options.usage_period =
         period.ok_or(ValueError::Expected("a number of seconds from 1 to 60"))?;
     Ok(())

@@ -17,7 +17,8 @@ pub(super) async fn follow(node: &Context, manager: Option<&ManagerHandle>) {
     let mut watcher = manager.store().watch();
     let is_outdated = || {
         let view = manager.store().view();
-        view.cluster().is_some_and(|it| !node.files.keys.are_sealed_with(it.unlock_key.as_ref()))
+        view.cluster()
+            .is_some_and(|cluster| !node.files.keys.are_sealed_with(cluster.unlock_key.as_ref()))
     };
     let mut failing = false;
     loop {

@@ -116,7 +116,9 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
         address::data_path(&options.data_path_addr).map_err(LifecycleError::Address)?
     {
         let record = NodeRecord::load(&node.options.data_root).map_err(LifecycleError::Record)?;
-        if wanted != record.and_then(|it| it.data_path_addr).unwrap_or(member.advertise.ip()) {
+        if wanted
+            != record.and_then(|record| record.data_path_addr).unwrap_or(member.advertise.ip())
+        {
             return invalid(format!(
                 "`DataPathAddr`: {wanted}: the node keeps its address: leave it out"
             ));
@@ -189,8 +191,9 @@ pub(super) fn summary(node: &Context, state: &store::State) -> StateSummary {
     let metas = state.services().map(|it| it.meta).chain(state.nodes().map(|it| it.meta));
     let metas =
         metas.chain(state.tasks().map(|it| it.meta)).chain(state.secrets().map(|it| it.meta));
-    let metas =
-        metas.chain(state.networks().map(|it| it.meta)).chain(state.cluster().map(|it| it.meta));
+    let metas = metas
+        .chain(state.networks().map(|it| it.meta))
+        .chain(state.cluster().map(|cluster| cluster.meta));
     let mut services: Vec<_> =
         state.services().filter(|it| !it.pending_delete).map(|it| it.spec.name.clone()).collect();
     services.sort();

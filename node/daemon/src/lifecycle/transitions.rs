@@ -165,7 +165,7 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
         for addr in address::look_up(remote, CONTROL_PORT).await.map_err(LifecycleError::from)? {
             // The user vouches for this address, as in a first join.
             match managers_at(&*calls, addr, &own).await {
-                Ok(managers) if managers.iter().all(|it| known.contains(it)) => {}
+                Ok(managers) if managers.iter().all(|manager| known.contains(manager)) => {}
                 Ok(managers) => {
                     tracing::warn!(%addr, "trusting the managers that this address names");
                     member.agent.trust_managers(managers);
@@ -233,7 +233,7 @@ async fn try_join(
     record.save(&node.options.data_root)?;
     if stranded {
         come_back(node, ports, &identity, record).await?;
-        node.state.get().member().inspect(|it| it.agent.trust_managers(response.managers));
+        node.state.get().member().inspect(|member| member.agent.trust_managers(response.managers));
         return Ok(());
     }
     if identity.role() == NodeRole::Manager {

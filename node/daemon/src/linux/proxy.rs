@@ -21,18 +21,20 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
 
 /// The service or container that has published a TCP port. Its socket would only lead to the daemon or to netd.
 async fn publisher(engine: EngineHandle, port: u16) -> Option<String> {
-    let is_in_mesh = |it: &PortConfig| {
-        (it.mode, it.protocol, it.published) == (PublishMode::Ingress, Protocol::Tcp, port)
+    let is_in_mesh = |port_config: &PortConfig| {
+        (port_config.mode, port_config.protocol, port_config.published)
+            == (PublishMode::Ingress, Protocol::Tcp, port)
     };
     if let Some(state) = engine.overlay().map(|overlay| overlay.state())
-        && let Some(service) = state.services.values().find(|it| it.ports.iter().any(is_in_mesh))
+        && let Some(service) =
+            state.services.values().find(|service| service.ports.iter().any(is_in_mesh))
     {
         return Some(format!("the service `{}`", service.name));
     }
     let running = engine.list_shared(ListFilter::default()).await.ok()?;
     let holder = running.iter().find(|container| {
         let mut ports = container.network.ports.iter();
-        ports.any(|it| it.host_port == port && it.container.protocol == Transport::Tcp)
+        ports.any(|other| other.host_port == port && other.container.protocol == Transport::Tcp)
     })?;
     Some(format!("the container `{}`", holder.name))
 }

@@ -30,24 +30,32 @@ fn seconds(at: Timestamp) -> u64 {
 
 /// Reasons are left out, because the metrics need no password.
 pub(super) fn write_conditions(conditions: &[Condition], out: &mut Scrape) {
-    let labels = |it: &Condition| {
-        let words = [it.kind.as_str(), it.severity.as_str(), it.subject.kind(), &it.name];
+    let labels = |condition: &Condition| {
+        let words = [
+            condition.kind.as_str(),
+            condition.severity.as_str(),
+            condition.subject.kind(),
+            &condition.name,
+        ];
         let [kind, severity, subject, name] = words.map(str::to_owned);
         [
             kind,
             severity,
             subject,
             name,
-            it.subject.to_string(),
-            it.stack.clone().unwrap_or_default(),
+            condition.subject.to_string(),
+            condition.stack.clone().unwrap_or_default(),
         ]
     };
-    let rows: Vec<_> = conditions.iter().map(|it| (labels(it), it)).collect();
+    let rows: Vec<_> = conditions.iter().map(|condition| (labels(condition), condition)).collect();
     let names = ["kind", "severity", "subject", "name", "id", "stack"];
     let help = "1 for each condition that lasts.";
     out.family(Gauge, "shoal_condition", help, names, samples(&rows, |_| Some(1)));
     let counts = [Severity::Notice, Severity::Warning, Severity::Critical].map(|severity| {
-        ([severity.as_str()], conditions.iter().filter(|it| it.severity == severity).count() as u64)
+        (
+            [severity.as_str()],
+            conditions.iter().filter(|condition| condition.severity == severity).count() as u64,
+        )
     });
     out.family(Gauge, "shoal_conditions", "Conditions by severity.", ["severity"], counts);
 }
@@ -95,7 +103,11 @@ fn write_services(state: &State, out: &mut Scrape) {
     });
     gauge("shoal_service_updating", "1 while an update or a rollback is unfinished.", &|it| {
         let status = it.update_status.as_ref();
-        Some(status.is_some_and(|it| it.state.is_moving() || it.state.is_paused()).into())
+        Some(
+            status
+                .is_some_and(|status| status.state.is_moving() || status.state.is_paused())
+                .into(),
+        )
     });
     gauge("shoal_job_running", "1 while a scheduled job has a run.", &|it| {
         it.spec.schedule.as_ref().map(|_| (!it.is_idle()).into())
@@ -110,7 +122,8 @@ fn write_services(state: &State, out: &mut Scrape) {
 }
 
 fn write_tasks(state: &State, out: &mut Scrape) {
-    let is_live = |it: &&Task| it.desired <= TaskState::Running && !it.status.state.is_terminal();
+    let is_live =
+        |task: &&Task| task.desired <= TaskState::Running && !task.status.state.is_terminal();
     let rows = Vec::from_iter(state.tasks().map(|it| &**it).filter(is_live).map(|it| {
         let node = it.node_id.map(|id| state.node_name(id)).unwrap_or_default();
         ([it.service_name.clone(), it.name(), it.id.to_string(), node], it)
@@ -134,19 +147,22 @@ fn write_routes(state: &State, out: &mut Scrape) {
         .map(|it| ([it.spec.key.to_string(), it.service.spec.name.clone()], it.service));
     let rows: Vec<_> = routes.collect();
     let ready = samples(&rows, |service| {
-        Some(state.tasks_by_service(service.id).filter(|it| in_rotation(state, it)).count() as u64)
+        Some(state.tasks_by_service(service.id).filter(|task| in_rotation(state, task)).count()
+            as u64)
     });
     let help = "Tasks that get the route's requests.";
     out.family(Gauge, "shoal_route_ready_tasks", help, ["route", "service"], ready);
-    let ends = state
-        .certificates()
-        .filter_map(|it| Some(([it.name.as_str()], seconds(it.served()?.not_after))));
+    let ends = state.certificates().filter_map(|certificate| {
+        Some(([certificate.name.as_str()], seconds(certificate.served()?.not_after)))
+    });
     let help = "When the certificate that is served ends.";
     out.family(Gauge, "shoal_certificate_expiry_timestamp_seconds", help, ["host"], ends);
 }
 
 fn write_volumes(state: &State, out: &mut Scrape) {
-    let labels = |it: &Volume| [it.name.clone(), it.id.to_string(), state.node_name(it.node_id)];
+    let labels = |volume: &Volume| {
+        [volume.name.clone(), volume.id.to_string(), state.node_name(volume.node_id)]
+    };
     let rows = Vec::from_iter(state.volumes().map(|it| (labels(it), &**it)));
     let mut gauge = |name: &str, help: &str, value: &dyn Fn(&Volume) -> Option<u64>| {
         out.family(Gauge, name, help, ["volume", "id", "node"], samples(&rows, value));
@@ -163,7 +179,8 @@ fn write_volumes(state: &State, out: &mut Scrape) {
     gauge("shoal_volume_copy_timestamp_seconds", "The time of the newest standby copy.", &|it| {
         it.whole_copies().map(|(_, at)| seconds(at)).max()
     });
-    if let Some(backup) = state.cluster().and_then(|it| it.backups.last_success.as_ref()) {
+    if let Some(backup) = state.cluster().and_then(|cluster| cluster.backups.last_success.as_ref())
+    {
         let help = "When the last backup of the cluster's state was finished.";
         out.gauge("shoal_cluster_backup_timestamp_seconds", help, seconds(backup.at));
     }

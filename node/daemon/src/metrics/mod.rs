@@ -78,7 +78,7 @@ fn write_cluster(out: &mut Scrape, manager: &ManagerHandle) {
     let state = manager.store().view();
     let mut conditions = Vec::from_iter(manager.lost_quorum());
     if manager.consensus().leadership().borrow().is_leader() {
-        conditions.extend(state.conditions().map(|it| Condition::clone(it)));
+        conditions.extend(state.conditions().map(|condition| Condition::clone(condition)));
         cluster::write(&state, out);
     }
     cluster::write_conditions(&conditions, out);

@@ -54,7 +54,7 @@ pub(crate) fn load_default() -> io::Result<()> {
     let mut command = Command::new(parser);
     command.args(["--replace", "--skip-cache"]).stdout(Stdio::null());
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    let written = child.stdin.take().map_or(Ok(()), |mut it| it.write_all(text().as_bytes()));
+    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(text().as_bytes()));
     let output = child.wait_with_output()?;
     if !output.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));

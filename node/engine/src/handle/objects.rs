@@ -436,7 +436,7 @@ impl EngineHandle {
         let facts = &self.engine.facts;
         let options = &self.engine.env.options;
         Ok(EngineInfo {
-            volume_plugins: self.volume_plugins().into_iter().map(|it| it.name).collect(),
+            volume_plugins: self.volume_plugins().into_iter().map(|plugin| plugin.name).collect(),
             containers,
             containers_running: running,
             containers_paused: paused,

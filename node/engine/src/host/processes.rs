@@ -45,7 +45,7 @@ pub struct Process {
 /// The processes in a control group and below it, by id. With `threads`, each thread is an entry. Blocks.
 pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
-    let uptime_s: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0);
+    let uptime_s: f64 = uptime.split(' ').next().and_then(|part| part.parse().ok()).unwrap_or(0.0);
     let boot = Timestamp(crate::clock::now().0 - (uptime_s * 1e9) as i64);
     let mut groups = vec![cgroup.to_owned()];
     let mut pids = BTreeSet::new();

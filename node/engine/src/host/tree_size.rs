@@ -14,7 +14,7 @@ const HOLE_BYTES_MIN: u64 = 64 << 20;
 /// When the daemon stops meanwhile.
 pub async fn tree_bytes(root: PathBuf) -> Result<u64> {
     crate::disk::blocking("disk usage", move || {
-        if let Some(file) = root.symlink_metadata().ok().filter(|it| it.is_file()) {
+        if let Some(file) = root.symlink_metadata().ok().filter(|metadata| metadata.is_file()) {
             return Ok(file.len());
         }
         let mut total = 0_u64;

@@ -197,7 +197,7 @@ impl Wiring<'_> {
             interfaces,
             way_out,
             dns: self.dns(),
-            stack: self.config.labels.get(STACK_LABEL).filter(|it| !it.is_empty()).cloned(),
+            stack: self.config.labels.get(STACK_LABEL).filter(|label| !label.is_empty()).cloned(),
             mtu: None,
         })
     }

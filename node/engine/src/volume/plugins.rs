@@ -184,7 +184,7 @@ impl Plugins {
             let question = Question { name: Some(volume), ..Question::default() };
             let asked = plugin.ask("Get", question);
             let (answer, names) = tokio::join!(asked, self.names(&plugin));
-            let found = answer.and_then(|it| it.volume).is_some_and(|it| it.name == volume);
+            let found = answer.and_then(|answer| answer.volume).is_some_and(|it| it.name == volume);
             (found || names.contains(volume)).then(|| plugin.name.clone())
         };
         join_all(self.scan().into_iter().map(has)).await.into_iter().flatten().next()
@@ -219,11 +219,11 @@ impl Plugins {
             let inside = entry.path().join(entry.file_name());
             let inside = ["sock", "spec", "json"].map(|kind| inside.with_added_extension(kind));
             for file in std::iter::once(entry.path()).chain(inside) {
-                let kind = file.extension().and_then(|it| it.to_str());
-                if let Some(name) = file.file_stem().and_then(|it| it.to_str())
+                let kind = file.extension().and_then(|extension| extension.to_str());
+                if let Some(name) = file.file_stem().and_then(|stem| stem.to_str())
                     && matches!(kind, Some("sock" | "spec" | "json"))
                     && name != "local"
-                    && file.metadata().is_ok_and(|it| !it.is_dir())
+                    && file.metadata().is_ok_and(|metadata| !metadata.is_dir())
                 {
                     found.entry(name.to_owned()).or_insert_with(|| file.clone());
                 }
@@ -260,7 +260,11 @@ impl Plugin {
     /// Mounts a volume for the user `id`, and returns where.
     pub(crate) async fn mount(&self, volume: &str, id: &str) -> Result<PathBuf> {
         let question = Question { name: Some(volume), opts: None, id: Some(id) };
-        let path = self.order("Mount", question).await?.mountpoint.filter(|it| it.is_absolute());
+        let path = self
+            .order("Mount", question)
+            .await?
+            .mountpoint
+            .filter(|mountpoint| mountpoint.is_absolute());
         path.ok_or_else(|| self.error("VolumeDriver.Mount", "its answer has no absolute path"))
     }
 
@@ -281,7 +285,8 @@ impl Plugin {
             return Ok(None);
         }
         let capabilities = self.work("Capabilities", Question::default()).await?.capabilities;
-        let is_global = capabilities.is_some_and(|it| it.scope.eq_ignore_ascii_case("global"));
+        let is_global = capabilities
+            .is_some_and(|capabilities| capabilities.scope.eq_ignore_ascii_case("global"));
         Ok(Some(VolumePlugin { name: self.name.clone(), is_global }))
     }
 
@@ -332,7 +337,7 @@ impl Plugin {
     }
 
     fn address(&self) -> Result<String, Failure> {
-        match self.file.extension().and_then(|it| it.to_str()) {
+        match self.file.extension().and_then(|extension| extension.to_str()) {
             Some("spec") => Ok(std::fs::read_to_string(&self.file)?.trim().to_owned()),
             Some("json") => {
                 let spec: JsonSpec = decode(&std::fs::read_to_string(&self.file)?)?;

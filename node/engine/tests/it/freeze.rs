@@ -109,7 +109,7 @@ fn health_and_pause() {
         launch_writer(&site, &engine, "paused").await;
         launch_writer(&site, &engine, "resumed").await;
         let is_healthy = |info: &shoal_engine::ContainerInfo| {
-            info.state.health.as_ref().is_some_and(|it| it.status == HealthStatus::Healthy)
+            info.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Healthy)
         };
         until_info(&engine, "checked", "healthy", is_healthy).await;
         engine.pause("paused").await.unwrap();

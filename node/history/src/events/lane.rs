@@ -81,7 +81,7 @@ pub(super) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 /// The highest serial in the text of a file.
 fn last_serial_in(text: &[u8]) -> Option<Timestamp> {
     let mut lines = text.rsplit(|byte| *byte == b'\n');
-    lines.find_map(|line| serde_json::from_slice(line).ok()).map(|it: Record| it.serial)
+    lines.find_map(|line| serde_json::from_slice(line).ok()).map(|record: Record| record.serial)
 }
 
 /// The records of one file that `query` asks for. A file that was dropped meanwhile has none.

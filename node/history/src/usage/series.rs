@@ -180,7 +180,8 @@ fn series(name: String, steps: &Steps, recorded_s: &[u64]) -> UsageSeries {
 /// Keeps the parts that have used the most of the processors or of the memory, which `weight` gives, in their order.
 fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
     let weights: Vec<_> = parts.iter().map(weight).collect();
-    let [cpu, memory] = [0, 1].map(|kind| weights.iter().map(|it| it[kind]).sum::<u128>().max(1));
+    let [cpu, memory] =
+        [0, 1].map(|kind| weights.iter().map(|weight| weight[kind]).sum::<u128>().max(1));
     let share = |place: &usize| {
         let [own_cpu, own_memory] = weights[*place].map(|own| own << 20);
         std::cmp::Reverse((own_cpu / cpu).max(own_memory / memory))

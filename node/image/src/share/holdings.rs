@@ -76,7 +76,7 @@ impl ImageStore {
         let index = self.inner.index();
         let is_own = |id: &&Digest| {
             index.images.get(*id).is_some_and(|it| it.manifest == *image)
-                || index.indexes(id).any(|it| it == image)
+                || index.indexes(id).any(|digest| digest == image)
         };
         let id = index.pinned(image).filter(is_own)?;
         let tags = index.names.iter().filter(|(_, named)| *named == id);

@@ -158,7 +158,7 @@ impl Intake {
     fn is_known(&self) -> bool {
         let record = self.store.inner.index().images.get(&self.outline.id).cloned();
         let content = &self.store.inner.content;
-        record.is_some_and(|it| it.layers.iter().all(|layer| content.has_blob(&layer.blob)))
+        record.is_some_and(|record| record.layers.iter().all(|layer| content.has_blob(&layer.blob)))
     }
 
     /// An empty part for each blob that the store lacks, lowest first. Blocks.

@@ -12,7 +12,9 @@ const PERIOD_DEFAULT_US: u64 = 100_000;
 /// Lets the groups along `path` give their children every controller that they have. The groups above a service of
 /// systemd are left alone: systemd owns them, and decides which controllers it delegates.
 pub(super) fn enable_controllers(root: &Path, path: &Path) -> Result<(), CgroupError> {
-    let service = path.ancestors().find(|it| it.extension().is_some_and(|kind| kind == "service"));
+    let service = path
+        .ancestors()
+        .find(|ancestor| ancestor.extension().is_some_and(|kind| kind == "service"));
     let owned = service.unwrap_or(Path::new(""));
     let mut dir = root.join(owned);
     for part in path.components().skip(owned.components().count()) {

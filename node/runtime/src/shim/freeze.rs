@@ -28,7 +28,7 @@ impl Shim {
     }
 
     pub(super) fn end_freeze(&mut self, id: u64) {
-        if self.freeze.as_ref().is_some_and(|it| it.connection == id && it.is_settled) {
+        if self.freeze.as_ref().is_some_and(|freeze| freeze.connection == id && freeze.is_settled) {
             self.thaw();
             self.answer(id, &Response::Done);
         } else {

@@ -37,7 +37,7 @@ pub(super) struct CopyStore {
 /// The volumes that have a copy store.
 pub(super) fn volumes(data_root: &Path) -> Vec<VolumeId> {
     let entries = fs::read_dir(data_root.join(COPIES)).into_iter().flatten().flatten();
-    entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).collect()
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 pub(super) fn path(data_root: &Path, volume_id: VolumeId) -> PathBuf {
@@ -78,13 +78,14 @@ impl CopyStore {
         let present = store.snapshots();
         let newest = record.snapshots.first().cloned();
         record.snapshots.retain(|name| present.contains(name));
-        Ok(newest.is_some_and(|it| present.contains(&it)).then_some((store, record)))
+        Ok(newest.is_some_and(|snapshot| present.contains(&snapshot)).then_some((store, record)))
     }
 
     /// Makes room for a difference to `parent`. Returns the directory of the store too.
     pub(super) fn prepare_difference(&self, parent: &str) -> Result<(Store, String)> {
-        let has_parent =
-            |(_, record): &(Store, Record)| record.snapshots.iter().any(|it| it == parent);
+        let has_parent = |(_, record): &(Store, Record)| {
+            record.snapshots.iter().any(|snapshot| snapshot == parent)
+        };
         let Some((store, record)) = self.open()?.filter(has_parent) else {
             return Err(VolumeError::Unavailable(
                 "the holder names an unknown snapshot".to_owned(),
@@ -146,7 +147,7 @@ impl CopyStore {
     fn remove_all_but(&self, record: Option<&Record>) -> Result<()> {
         for entry in fs::read_dir(&self.dir).map_err(VolumeError::disk("read", &self.dir))? {
             let name = entry.map_err(VolumeError::disk("read", &self.dir))?.file_name();
-            if name != RECORD && record.is_none_or(|it| name != it.home.as_str()) {
+            if name != RECORD && record.is_none_or(|record| name != record.home.as_str()) {
                 btrfs::remove(&self.dir.join(name))?;
             }
         }

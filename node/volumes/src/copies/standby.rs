@@ -96,11 +96,9 @@ fn report(ctx: &Context, as_of: &Moment, snapshots: &[String]) {
 
 async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     let volume = ctx.volume();
-    if volume
-        .status
-        .operation
-        .is_some_and(|it| it.source == Source::Copy && it.target == ctx.node_id)
-    {
+    if volume.status.operation.is_some_and(|operation| {
+        operation.source == Source::Copy && operation.target == ctx.node_id
+    }) {
         return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
     }
     let size_bytes = volume.policy.image_size_bytes();
@@ -111,7 +109,9 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     let name = wire::name(snapshot);
     let as_of = Moment { clocks, age };
     if offered.first() != Some(&name) {
-        if offered.contains(&name) || parent.as_ref().is_some_and(|it| !offered.contains(it)) {
+        if offered.contains(&name)
+            || parent.as_ref().is_some_and(|parent| !offered.contains(parent))
+        {
             return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
         }
         let snapshots: Vec<_> = [name].into_iter().chain(parent.clone()).collect();

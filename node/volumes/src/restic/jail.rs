@@ -219,7 +219,7 @@ async fn silence(pid: Pid, limit: Duration) {
         tokio::time::sleep(ACTIVITY_PERIOD).await;
         let counters = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
         let counter =
-            |name| counters.lines().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+            |name| counters.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
         let moved =
             counter("rchar: ").zip(counter("wchar: ")).map(|(read, written)| read + written);
         // A kernel without these counters gives no reason to end anything.

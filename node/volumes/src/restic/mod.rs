@@ -157,7 +157,10 @@ impl Restic {
     pub(crate) async fn keep_out_of(&self, dir: &Path) -> Result<()> {
         let (Some(folder), dir) = (self.folder.clone(), dir.to_owned()) else { return Ok(()) };
         blocking(move || {
-            let real = folder.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
+            let real = folder
+                .ancestors()
+                .find_map(|ancestor| ancestor.canonicalize().ok())
+                .unwrap_or_default();
             if !dir.canonicalize().is_ok_and(|dir| real.starts_with(dir)) {
                 return Ok(());
             }

@@ -58,7 +58,7 @@ pub(super) fn gist(error_output: &str) -> String {
         message: String,
     }
     let plain =
-        |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |it: Line| it.message);
+        |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |line: Line| line.message);
     // Without a terminal, old versions complain about it before they start ssh. ssh draws a frame around its alarm.
     let is_noise = |line: &str| {
         line.trim().is_empty() || line.contains("unable to open tty") || line.contains("@@@@")
@@ -112,12 +112,12 @@ impl Snapshot {
             hostname: Option<String>,
             tags: Option<Vec<String>>,
         }
-        let read = |it: Listed| {
+        let read = |listed: Listed| {
             Some(Self {
-                at: Timestamp::from_rfc3339(&it.time)?,
-                host: printable(&it.hostname.unwrap_or_default(), NAME_CHARS_MAX),
-                tags: it.tags.unwrap_or_default(),
-                id: is_id(&it.id).then_some(it.id)?,
+                at: Timestamp::from_rfc3339(&listed.time)?,
+                host: printable(&listed.hostname.unwrap_or_default(), NAME_CHARS_MAX),
+                tags: listed.tags.unwrap_or_default(),
+                id: is_id(&listed.id).then_some(listed.id)?,
             })
         };
         let listed: Option<Vec<Listed>> = serde_json::from_slice(output)?;

@@ -56,7 +56,7 @@ impl OwnLink {
 
 pub(super) fn plan(firewall: &Firewall, own: &[OwnLink]) -> Gate {
     let mut links = firewall.links();
-    links.retain(|name, _| !own.iter().any(|it| format!("{name}\0").starts_with(&it.start())));
+    links.retain(|name, _| !own.iter().any(|link| format!("{name}\0").starts_with(&link.start())));
     let mut gate = Gate::new();
     for (table, base) in firewall.chains(Hook::Input) {
         for family in Family::BOTH.into_iter().filter(|family| table.sees(*family)) {

@@ -70,7 +70,8 @@ impl Program {
             Self::Firewalld { zone: zone.unwrap_or("public").to_owned() }
         } else if path.iter().any(|chain| chain.starts_with("ufw")) {
             Self::Ufw
-        } else if std::fs::read_to_string(NFTABLES_CONF).is_ok_and(|it| name.is_defined_in(&it)) {
+        } else if std::fs::read_to_string(NFTABLES_CONF).is_ok_and(|text| name.is_defined_in(&text))
+        {
             Self::NftablesConf(name)
         } else if table.is_of_iptables() {
             Self::Iptables(name)

@@ -75,7 +75,8 @@ impl Firewall {
 
     /// A sentence for each run of consecutive ports that are closed, with the command that opens it. At most 16.
     pub fn closed_ports(&self, ports: impl IntoIterator<Item = ListenPort>) -> Vec<String> {
-        let ports: BTreeSet<_> = ports.into_iter().filter(|it| !it.address.is_loopback()).collect();
+        let ports: BTreeSet<_> =
+            ports.into_iter().filter(|port| !port.address.is_loopback()).collect();
         let ports = Vec::from_iter(ports);
         let mut warnings = Vec::new();
         for group in ports.chunk_by(|a, b| (a.address, a.transport) == (b.address, b.transport)) {
@@ -191,7 +192,8 @@ impl Firewall {
     }
 
     pub(super) fn chains(&self, hook: Hook) -> impl Iterator<Item = (&Table, &BaseChain)> {
-        let all = self.tables.iter().flat_map(|it| it.bases.iter().map(move |base| (it, base)));
+        let all =
+            self.tables.iter().flat_map(|table| table.bases.iter().map(move |base| (table, base)));
         all.filter(move |(_, base)| base.hook == hook)
     }
 

@@ -52,7 +52,7 @@ fn run(input: &[u8]) {
 fn as_a_task_reads(path: &str, habits: u8) -> Vec<String> {
     let has = |bit: u8| habits & (1 << bit) != 0;
     let without_parameters = |path: &str| {
-        path.split('/').filter_map(|it| it.split(';').next()).collect::<Vec<_>>().join("/")
+        path.split('/').filter_map(|part| part.split(';').next()).collect::<Vec<_>>().join("/")
     };
     let mut path = if has(0) { without_parameters(path) } else { path.to_owned() };
     if has(1) {

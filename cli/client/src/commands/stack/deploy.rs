@@ -100,15 +100,15 @@ pub(super) fn request(stack: Stack, with_registry_auth: bool) -> Result<DeployRe
 }
 
 fn service(service: Service) -> StackService {
-    let depends_on = service.dependencies.into_iter().map(|it| Dependency {
-        service: it.service,
-        condition: match it.condition {
+    let depends_on = service.dependencies.into_iter().map(|dependency| Dependency {
+        service: dependency.service,
+        condition: match dependency.condition {
             Condition::Started => DependencyCondition::Started,
             Condition::Healthy => DependencyCondition::Healthy,
             Condition::Completed => DependencyCondition::Completed,
         },
-        optional: !it.required,
-        restart: it.restart,
+        optional: !dependency.required,
+        restart: dependency.restart,
     });
     let place = service.place;
     let spec = service.spec;

@@ -56,8 +56,8 @@ async fn leave_out_unwritten(client: &Client, stack: &mut Stack) -> Result<()> {
         let container = &service.spec.task_template.container_spec;
         wanted.extend(container.secrets.iter().chain(&container.configs).map(|it| it.name.clone()));
     }
-    stack.secrets.retain(|it| {
-        wanted.contains(&it.name) || it.spec.as_ref().is_none_or(|spec| spec.data.is_some())
+    stack.secrets.retain(|secret| {
+        wanted.contains(&secret.name) || secret.spec.as_ref().is_none_or(|spec| spec.data.is_some())
     });
     Ok(())
 }

@@ -103,7 +103,8 @@ pub(super) async fn pin_all(
     credentials: fn(&str) -> Option<AuthConfig>,
 ) -> Result<()> {
     let same_name = |service: &Service| {
-        let task = &present.iter().find(|it| it.spec.name == service.name)?.spec.task_template;
+        let task =
+            &present.iter().find(|other| other.spec.name == service.name)?.spec.task_template;
         is_pin_of(&task.container_spec.image, service.image()).then_some(task)
     };
     let asks = |service: &Service| match (resolve, service.pull) {
@@ -113,8 +114,11 @@ pub(super) async fn pin_all(
         (Resolve::Changed, _) | (_, Some(Pull::Missing)) => same_name(service).is_none(),
         (Resolve::Always, _) => true,
     };
-    let names: BTreeSet<_> =
-        services.iter().filter(|it| asks(it)).map(|it| it.image().to_owned()).collect();
+    let names: BTreeSet<_> = services
+        .iter()
+        .filter(|service| asks(service))
+        .map(|service| service.image().to_owned())
+        .collect();
     let asked = names.into_iter().map(async |image| {
         let pin = Pin::ask(client, &image, credentials(&image)).await?;
         Ok::<_, CliError>((image, pin))

@@ -61,7 +61,10 @@ async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> 
 /// Whether a volume is backed up with this secret.
 async fn backs_up(client: &Client, secret: &Object) -> bool {
     let volumes = client.v1(&LIST, &[]).send().await.unwrap_or_default();
-    volumes.into_iter().filter_map(|it| it.policy.backup?.secret).any(|name| name == secret.name())
+    volumes
+        .into_iter()
+        .filter_map(|volume| volume.policy.backup?.secret)
+        .any(|name| name == secret.name())
 }
 
 /// A node that is down can't tell, so its tasks don't count.

@@ -26,15 +26,17 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Stri
     let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
     let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
     let on_lan = stack.networks.iter().filter(|network| network.is_on_lan());
-    lines.extend(
-        on_lan.map(|it| format!("network {}: reaches the LAN past the node's firewall", it.name)),
-    );
+    lines.extend(on_lan.map(|network| {
+        format!("network {}: reaches the LAN past the node's firewall", network.name)
+    }));
     for service in &stack.services {
         let rights = of_service(service.spec.clone());
-        lines.extend(rights.iter().map(|it| format!("service {}: {it}", service.name)));
+        lines.extend(rights.iter().map(|right| format!("service {}: {right}", service.name)));
         if let Some(build) = &service.build {
             let rights = of_build(&images::arguments(build, false));
-            lines.extend(rights.iter().map(|it| format!("build of {}: {it}", service.image())));
+            lines.extend(
+                rights.iter().map(|right| format!("build of {}: {right}", service.image())),
+            );
         }
     }
     if lines.is_empty() {
@@ -59,12 +61,12 @@ fn of_service(spec: ServiceSpec) -> Vec<String> {
         rights.push(format!("uses the devices {}", settings.devices.join(",")));
     }
     rights.extend(capability_add.iter().map(|it| format!("adds the capability {it}")));
-    match privileges.and_then(|it| it.seccomp).unwrap_or_default().mode {
+    match privileges.and_then(|privileges| privileges.seccomp).unwrap_or_default().mode {
         SeccompMode::Unconfined => rights.push("runs without a seccomp profile".to_owned()),
         SeccompMode::Custom => rights.push("brings its own seccomp profile".to_owned()),
         SeccompMode::Default => {}
     }
-    if task.networks.iter().any(|it| it.target == "host") {
+    if task.networks.iter().any(|network| network.target == "host") {
         rights.push("uses the host network of its node".to_owned());
     }
     rights.extend(mounts.into_iter().filter_map(of_mount));

@@ -29,13 +29,13 @@ struct Row {
 }
 
 pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) -> Result<()> {
-    let rows = watch::status(client, stack).await?.versions.into_iter().map(|it| Row {
-        version: it.version,
-        created_at: Timestamp::from_rfc3339(&it.created_at)
+    let rows = watch::status(client, stack).await?.versions.into_iter().map(|version| Row {
+        version: version.version,
+        created_at: Timestamp::from_rfc3339(&version.created_at)
             .map(|at| local_time::rfc3339(at, false)),
-        author: it.author.unwrap_or_default(),
-        state: it.state.as_str(),
-        note: it.restores.map(|number| format!("rollback to {number}")).unwrap_or_default(),
+        author: version.author.unwrap_or_default(),
+        state: version.state.as_str(),
+        note: version.restores.map(|number| format!("rollback to {number}")).unwrap_or_default(),
     });
     let columns = [
         ("VERSION", "Version"),
@@ -70,7 +70,7 @@ pub(super) async fn diff(
     to: Option<u64>,
 ) -> Result<()> {
     let versions = watch::status(client, stack).await?.versions;
-    let mut numbers = versions.iter().map(|it| it.version);
+    let mut numbers = versions.iter().map(|version| version.version);
     let to = to.or_else(|| numbers.clone().next_back()).unwrap_or_default();
     let from = from.or_else(|| numbers.rfind(|number| *number < to)).ok_or_else(|| {
         CliError::Refused(format!(
@@ -101,6 +101,7 @@ pub(super) async fn roll_back(
 
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
     let status = retry(client, || watch::status(client, stack)).await?;
-    let id = status.versions.last().map(|it| it.deployment_id.as_str()).unwrap_or_default();
+    let id =
+        status.versions.last().map(|version| version.deployment_id.as_str()).unwrap_or_default();
     watch::follow(client, stack, id, false, quiet).await
 }

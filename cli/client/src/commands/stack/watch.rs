@@ -43,7 +43,7 @@ pub(super) async fn report(
     flags: &WaitFlags,
 ) -> Result<()> {
     deployed.warnings.iter().for_each(warn);
-    print(&deployed.changes.iter().map(|it| describe(it, flags.plan)).collect::<String>())?;
+    print(&deployed.changes.iter().map(|change| describe(change, flags.plan)).collect::<String>())?;
     if flags.plan {
         return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
     }
@@ -108,7 +108,7 @@ impl Watcher<'_> {
         };
         let current = status.versions.last().cloned().unwrap_or_default();
         if current.deployment_id != deployment_id {
-            let own = status.versions.iter().find(|it| it.deployment_id == deployment_id);
+            let own = status.versions.iter().find(|version| version.deployment_id == deployment_id);
             if own.is_some_and(|own| own.state == DeploymentState::Completed) {
                 return Ok(Look::Done(()));
             }
@@ -117,7 +117,7 @@ impl Watcher<'_> {
             return Err(self.lost(&why));
         }
         self.show(&status).await?;
-        let waiting = || status.services.iter().filter(|it| it.stage == Stage::Waiting);
+        let waiting = || status.services.iter().filter(|service| service.stage == Stage::Waiting);
         match current.state {
             DeploymentState::Preparing => {}
             DeploymentState::Releasing if !self.detach => {}
@@ -131,8 +131,8 @@ impl Watcher<'_> {
             }
         }
         // Only changes of services and tasks are announced, and the last steps of a deployment make none.
-        let mut progress = status.services.iter().filter_map(|it| it.progress.as_ref());
-        let is_busy = !self.detach && progress.any(|it| it.phase == Phase::Converging);
+        let mut progress = status.services.iter().filter_map(|service| service.progress.as_ref());
+        let is_busy = !self.detach && progress.any(|progress| progress.phase == Phase::Converging);
         Ok(if is_busy { Look::Pending } else { Look::Soon })
     }
 
@@ -142,9 +142,11 @@ impl Watcher<'_> {
     }
 
     fn verdict(&self, status: &StackStatus) -> Result<()> {
-        let failed =
-            status.services.iter().filter(|it| matches!(it.stage, Stage::Failed | Stage::Skipped));
-        let failed = failed.map(|it| format!("service {}: {}", it.name, it.status));
+        let failed = status
+            .services
+            .iter()
+            .filter(|service| matches!(service.stage, Stage::Failed | Stage::Skipped));
+        let failed = failed.map(|service| format!("service {}: {}", service.name, service.status));
         let errors: Vec<_> = status.error.iter().cloned().chain(failed).collect();
         if !errors.is_empty() {
             return Err(CliError::NotConverged(errors.join("\n")));
@@ -156,7 +158,8 @@ impl Watcher<'_> {
     }
 
     async fn show(&mut self, status: &StackStatus) -> Result<()> {
-        let released = |it: &&ServiceStatus| !matches!(it.stage, Stage::Waiting | Stage::Skipped);
+        let released =
+            |status: &&ServiceStatus| !matches!(status.stage, Stage::Waiting | Stage::Skipped);
         for service in status.services.iter().filter(released) {
             self.show_service(service).await?;
         }
@@ -168,8 +171,9 @@ impl Watcher<'_> {
         // Services that are still on their way come first: the terminal may have no room for all.
         let mut rows: Vec<_> = status.services.iter().filter(|_| self.board.is_live).collect();
         rows.sort_by_key(|service| service.stage == Stage::Converged);
-        let rows =
-            rows.iter().map(|it| vec![it.name.clone(), it.status.replace(char::is_control, " ")]);
+        let rows = rows
+            .iter()
+            .map(|row| vec![row.name.clone(), row.status.replace(char::is_control, " ")]);
         self.board.draw(&list::aligned(rows.collect(), 0));
         Ok(())
     }
@@ -215,5 +219,8 @@ impl Watcher<'_> {
 
 /// Whether every service that is not released yet waits for another one.
 fn is_held_up(status: &StackStatus) -> bool {
-    status.services.iter().all(|it| it.stage != Stage::Waiting || !it.waits_for.is_empty())
+    status
+        .services
+        .iter()
+        .all(|service| service.stage != Stage::Waiting || !service.waits_for.is_empty())
 }

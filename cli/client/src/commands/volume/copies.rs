@@ -91,7 +91,11 @@ fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
         *copies = CopyPolicy::default();
     }
     apply(copies, &others)?;
-    if policy.copies.take_if(|it| it.count == 0).is_some_and(|it| it != CopyPolicy::default()) {
+    if policy
+        .copies
+        .take_if(|copies| copies.count == 0)
+        .is_some_and(|copies| copies != CopyPolicy::default())
+    {
         return Err(CliError::Refused(format!(
             "these settings are for standby copies, and volume `{name}` would have none: add --copies 1"
         )));
@@ -140,14 +144,14 @@ async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> 
         }
         let ended =
             now.last_operation.as_ref().filter(|_| now.last_operation != before.last_operation);
-        if let Some(why) = ended.and_then(|it| it.error.as_ref()) {
+        if let Some(why) = ended.and_then(|operation| operation.error.as_ref()) {
             return Err(CliError::Refused(format!(
                 "the conversion of `{name}` failed: {why}\nThe data is as it was, and has no {what}."
             )));
         }
         let Some(step) = awaited(now) else {
-            let stop = ended.filter(|_| !now.used_by.is_empty()).map(|it| stopped(it.stopped_ms));
-            let nodes = Vec::from_iter(now.copies.iter().map(|it| it.node.as_str())).join(", ");
+            let stop = ended.filter(|_| !now.used_by.is_empty()).map(|operation| stopped(operation.stopped_ms));
+            let nodes = Vec::from_iter(now.copies.iter().map(|copy| copy.node.as_str())).join(", ");
             let armed = if now.failover_armed { " Failover is armed." } else { "" };
             let stop = stop.unwrap_or_default();
             if !has_copies {
@@ -174,7 +178,7 @@ fn awaited(volume: &Volume) -> Option<String> {
     if let Some(operation) = &volume.operation {
         return Some(volumes::step(volume, operation));
     }
-    let unfinished = volume.copies.iter().find(|it| it.as_of.is_none());
+    let unfinished = volume.copies.iter().find(|copy| copy.as_of.is_none());
     let fails_over =
         volume.policy.copies.as_ref().is_some_and(|copies| copies.failover_within_ms > 0);
     if volume.layout == Layout::Directory {

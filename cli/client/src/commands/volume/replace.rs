@@ -85,8 +85,8 @@ fn latest(volume: &Volume) -> Option<(&str, &str)> {
 
 pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<()> {
     let volume = find(client, &args.target.volume).await?;
-    let is_wanted = |it: &&StandbyCopy| {
-        args.place.node.as_ref().is_none_or(|node| *node == it.node || *node == it.node_id)
+    let is_wanted = |copy: &&StandbyCopy| {
+        args.place.node.as_ref().is_none_or(|node| *node == copy.node || *node == copy.node_id)
     };
     // This comes first, so that it is also read by somebody who has not confirmed yet that the node is off.
     for copy in volume.copies.iter().filter(is_wanted) {

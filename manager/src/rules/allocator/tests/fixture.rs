@@ -83,7 +83,7 @@ impl Fixture {
         let attachments: Vec<_> = self
             .state
             .attachments_of(node_id(number))
-            .map(|it| ObjectKey::Attachment(it.container_id))
+            .map(|attachment| ObjectKey::Attachment(attachment.container_id))
             .collect();
         let keys = attachments.into_iter();
         let keys = keys.chain([ObjectKey::Node(node_id(number))]);

@@ -163,7 +163,7 @@ impl Store {
 
     /// Whether a staged or active volume has the same image.
     pub fn is_shared(&self) -> bool {
-        fs::metadata(self.home.join(IMAGE)).is_ok_and(|it| it.nlink() > 1)
+        fs::metadata(self.home.join(IMAGE)).is_ok_and(|metadata| metadata.nlink() > 1)
     }
 
     /// Makes an image large enough for this much data. If it is, nothing is written.
@@ -211,8 +211,11 @@ impl Store {
     pub fn snapshots(&self) -> Vec<String> {
         let entries = fs::read_dir(self.top.join(self.series)).into_iter().flatten().flatten();
         let mut found: Vec<_> = entries
-            .filter_map(|it| {
-                Some((subvolume::changed_in(&it.path()).ok()?, it.file_name().into_string().ok()?))
+            .filter_map(|entry| {
+                Some((
+                    subvolume::changed_in(&entry.path()).ok()?,
+                    entry.file_name().into_string().ok()?,
+                ))
             })
             .collect();
         found.sort();
@@ -264,7 +267,7 @@ impl Store {
     /// When the program is missing.
     pub fn sender(&self, name: &str, parent: Option<&str>) -> Result<Command> {
         let path = self.path(name);
-        let parent = parent.map(|it| self.path(it));
+        let parent = parent.map(|parent| self.path(parent));
         programs::send(&path, parent.as_deref()).map_err(EngineError::disk("send", &path))
     }
 
@@ -273,7 +276,7 @@ impl Store {
     /// # Errors
     /// When the program is missing.
     pub fn receiver(&self) -> Result<Command> {
-        let kept: Vec<_> = self.snapshots().iter().map(|it| self.path(it)).collect();
+        let kept: Vec<_> = self.snapshots().iter().map(|snapshot| self.path(snapshot)).collect();
         let command = self.snapshot_dir().and_then(|dir| programs::receive(&dir, &kept));
         command.map_err(EngineError::disk("receive into", &self.top))
     }

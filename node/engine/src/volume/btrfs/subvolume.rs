@@ -92,7 +92,7 @@ pub(super) fn is_on_btrfs(path: &Path) -> bool {
 
 /// A link to a subvolume is none.
 pub(super) fn is_subvolume(path: &Path) -> bool {
-    let is_top = |it: fs::Metadata| it.is_dir() && it.ino() == TOP_INODE;
+    let is_top = |metadata: fs::Metadata| metadata.is_dir() && metadata.ino() == TOP_INODE;
     fs::symlink_metadata(path).is_ok_and(is_top) && is_on_btrfs(path)
 }
 
