@@ -17,10 +17,10 @@ in front of Traefik may have protected the routes that open, and will not do so 
 pub(super) fn review(state: &State, settings: &TraefikSettings) -> Review {
     let before = open_routes(state.translation());
     let after = open_routes(&state.translation_with(settings, None));
-    let names: BTreeSet<_> =
-        after.difference(&before).map(|(name, _)| format!("`{name}`")).collect();
+    let names: BTreeSet<_> = after.difference(&before).map(|(name, _)| name).collect();
     let refusal = (!names.is_empty()).then(|| {
-        let shown = Vec::from_iter(names.iter().take(NAMES_MAX).cloned()).join(", ");
+        let shown = names.iter().take(NAMES_MAX).map(|name| format!("`{name}`"));
+        let shown = Vec::from_iter(shown).join(", ");
         let more = if names.len() > NAMES_MAX { " and more" } else { "" };
         format!(
             "Traefik's labels would open {shown}{more} to the internet.\n{UNSEEN}\n`shoal swarm update \
