@@ -3,7 +3,7 @@
 use crate::clock::SeededIds;
 use crate::network::{SimulatedLink, serve};
 use crate::overlay::FakeOverlay;
-use crate::volumes::keeper::Keeper;
+use crate::volumes::supervisor::Supervisor;
 use crate::world::{self, World};
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
@@ -31,13 +31,13 @@ const WIREGUARD_PORT: u16 = 51_820;
 pub(crate) struct SimulatedMachine {
     world: World,
     number: u64,
-    keeper: Keeper,
+    supervisor: Supervisor,
 }
 
 impl SimulatedMachine {
     /// The machine as a daemon finds it that has just started.
     pub(crate) fn new(world: World, number: u64) -> Self {
-        Self { keeper: Keeper::new(world.clone(), number), world, number }
+        Self { supervisor: Supervisor::new(world.clone(), number), world, number }
     }
 
     fn parts(&self) -> &world::Machine {
@@ -49,8 +49,8 @@ impl SimulatedMachine {
 impl Machine for SimulatedMachine {
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
         let PortOptions { identity, control, .. } = options;
-        let Self { world, number, keeper } = self.clone();
-        let take_data = move |stream| keeper.clone().receive(stream).boxed();
+        let Self { world, number, supervisor } = self.clone();
+        let take_data = move |stream| supervisor.clone().receive(stream).boxed();
         world.set_identity(number, identity.clone());
         let tracker = TaskTracker::new();
         let listener = tracker.spawn(async move {
@@ -87,7 +87,7 @@ impl Machine for SimulatedMachine {
         _: &dyn Ports,
         agent: &AgentHandle,
     ) -> BoxFuture<'static, ()> {
-        self.keeper.clone().run(own, agent.session_state()).boxed()
+        self.supervisor.clone().run(own, agent.session_state()).boxed()
     }
 
     fn btrfs_support(&self) -> BtrfsSupport {

@@ -4,7 +4,7 @@
 //! side is the real one. The nodes' side has no files: it follows [`shoal_volumes::orders`], as a real node does, on a
 //! disk in memory. The ledger knows what every write must find there.
 
-pub(crate) mod keeper;
+pub(crate) mod supervisor;
 pub(crate) mod user;
 pub(crate) mod watch;
 mod worker;

@@ -1,6 +1,6 @@
 //! The users of three databases, each of whom begins one operation on its volume after the other.
 
-use super::keeper::COPY_PERIOD;
+use super::supervisor::COPY_PERIOD;
 use crate::api::Api;
 use crate::milestone::Milestone;
 use crate::specs;

@@ -488,10 +488,10 @@ impl RaftHandle {
                 return Ok(answer);
             }
             let metrics = self.metrics();
-            let patience = self.inner.timing.give_up;
+            let grace = self.inner.timing.give_up;
             let lost = !leadership::is_alone(&metrics)
-                && leadership::quorum_age(&metrics).is_none_or(|age| age > patience);
-            if lost && sent.elapsed() > patience {
+                && leadership::quorum_age(&metrics).is_none_or(|age| age > grace);
+            if lost && sent.elapsed() > grace {
                 return Err(ProposeError::Unknown { reason: self.quorum_reason(&metrics) });
             }
         }
@@ -589,8 +589,8 @@ impl RaftHandle {
         let started = Instant::now();
         loop {
             let read = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-            let patience = self.inner.timing.give_up;
-            let answer = timeout(patience, read).await.map_err(|_| self.no_quorum())?;
+            let grace = self.inner.timing.give_up;
+            let answer = timeout(grace, read).await.map_err(|_| self.no_quorum())?;
             let retry = match answer {
                 Ok(_) => return Ok(()),
                 Err(RaftError::Fatal(_)) => return Err(self.shut_down()),

@@ -48,14 +48,14 @@ struct Findings {
 
 /// It lives as long as its daemon. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Keeper {
+pub(crate) struct Supervisor {
     world: World,
     number: u64,
     /// `None` until a leader has sent any. Without a leader the last ones stay in force.
     orders: watch::Sender<Option<Arc<Orders>>>,
 }
 
-impl Keeper {
+impl Supervisor {
     pub(crate) fn new(world: World, number: u64) -> Self {
         Self { world, number, orders: watch::Sender::new(None) }
     }
