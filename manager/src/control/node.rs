@@ -90,7 +90,15 @@ impl Handler for UpdateNode {
 impl Handler for RemoveNode {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id, force } = self;
-        let Call { context, repeated, .. } = call;
+        let Call { context, state, caller, repeated } = call;
+        // The caller's manager stops at the end of its demotion, and could never pass the answer on.
+        let own = state.node(id).filter(|node| node.id == caller);
+        if let Some(own) = own.filter(|node| node.spec.role == NodeRole::Worker) {
+            let name = own.display_name();
+            return Err(Failure::precondition(format!(
+                "node `{name}` is demoted, and can't remove itself: run `shoal node rm {name}` on a manager"
+            )));
+        }
         let end = Instant::now() + REMOVAL_WAIT_MAX;
         let state = context.after_demotion(id).await?;
         let Some(node) = state.node(id) else {
