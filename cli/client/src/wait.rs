@@ -114,6 +114,15 @@ pub(crate) async fn retry_for<T>(
     wait_until(Changes::every(RETRY_PERIOD), attempt).await
 }
 
+/// Adds to the error of a command that has lost its daemon for good that the change goes on without it. `command` shows
+/// how that ends.
+pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
+    if !is_retryable(&error, true) {
+        return error;
+    }
+    CliError::Refused(format!("{error}\nWhat has begun goes on: see `{command}`"))
+}
+
 /// Whether the same request may succeed later: the leader is changing, or the daemon is restarting.
 ///
 /// A connection that fails counts only if the daemon `has_answered` before. Otherwise the address or the login is
@@ -151,6 +160,14 @@ mod tests {
             assert!(is_retryable(&error, true));
             assert!(!is_retryable(&error, false));
         }
+    }
+
+    #[test]
+    fn a_lost_daemon_is_not_taken_for_a_failed_change() {
+        let lost = goes_on(CliError::Protocol(String::new()), "shoal svc ps web");
+        assert!(lost.to_string().ends_with("goes on: see `shoal svc ps web`"));
+        let refused = goes_on(CliError::refused("no room"), "shoal svc ps web");
+        assert!(!refused.to_string().contains("goes on"));
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
 use crate::error::{CliError, Result};
-use crate::wait::{Changes, Look, retry, wait_until};
+use crate::wait::{Changes, Look, goes_on, retry, wait_until};
 use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -47,7 +47,9 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     let mut shown = String::new();
     let mut warned = BTreeSet::new();
     wait_until(changes, async || {
-        let progress: Progress = retry(client, || client.v1(&PROGRESS, &[service]).send()).await?;
+        let progress = retry(client, || client.v1(&PROGRESS, &[service]).send()).await;
+        let progress: Progress =
+            progress.map_err(|error| goes_on(error, &format!("shoal svc ps {service}")))?;
         for warning in progress.warnings.iter().filter(|text| warned.insert((*text).clone())) {
             eprintln!("{erase}WARNING: {}", harmless(warning));
             shown.clear();

@@ -11,7 +11,7 @@ use crate::commands::{plan, print, spread};
 use crate::error::{CliError, Result};
 use crate::render::list;
 use crate::spec::parse;
-use crate::wait::{Changes, Look, retry, wait_until};
+use crate::wait::{Changes, Look, goes_on, retry, wait_until};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::plan::Plan;
 use shoal_wire::v1::progress::{PROGRESS, Phase};
@@ -104,7 +104,8 @@ impl Watcher<'_> {
             Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
                 return Err(self.lost("it was removed"));
             }
-            status => status?,
+            Err(error) => return Err(goes_on(error, &format!("shoal stack ps {}", self.stack))),
+            Ok(status) => status,
         };
         let current = status.versions.last().cloned().unwrap_or_default();
         if current.deployment_id != deployment_id {

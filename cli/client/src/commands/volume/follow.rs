@@ -6,7 +6,7 @@ use crate::commands::container::print_warnings;
 use crate::commands::{print, until_interrupted};
 use crate::error::{CliError, INTERRUPTED, OLD_DAEMON, Result};
 use crate::render::volumes;
-use crate::wait::{Changes, Look, is_retryable, retry, retry_for, wait_until};
+use crate::wait::{Changes, Look, goes_on, retry, retry_for, wait_until};
 use shoal_model::OperationId;
 use shoal_wire::docker::volume_policy::{Settings, VolumePolicy};
 use shoal_wire::v1::review::REVIEW_POLICY;
@@ -113,14 +113,10 @@ pub(super) async fn watch<T>(
     wait_until(Changes::watch(client, "volume", None).await, async || {
         let volume =
             match retry_for(client, NO_ANSWER_MAX, || client.v1(&INSPECT, &[id]).send()).await {
-                Err(error) if is_retryable(&error, client.has_had_answer()) => {
-                    let hint = "What has begun goes on: see `shoal volume ls --cluster`";
-                    return Err(CliError::Refused(format!("{error}\n{hint}")));
-                }
                 Err(error) if error.is_not_found() => {
                     return Err(CliError::refused("the volume was removed from the cluster"));
                 }
-                answer => answer?,
+                answer => answer.map_err(|error| goes_on(error, "shoal volume ls --cluster"))?,
             };
         match judge(&volume)? {
             Step::Done(found) => return Ok(Look::Done(found)),
