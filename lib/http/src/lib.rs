@@ -3,7 +3,7 @@
 //! A URL is parsed once, so the server that gets a credential is the one that it was chosen for. An `Authorization`
 //! header never follows a redirect to another server.
 //!
-//! [`exchange`] sends one request on a connection that the caller has made.
+//! [`exchange()`] sends one request on a connection that the caller has made.
 #![forbid(unsafe_code)]
 
 mod address;
