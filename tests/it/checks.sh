@@ -38,3 +38,7 @@ no_match() {
 # `one_line TEXT` prints the words of the text with one space between them.
 # shellcheck disable=SC2086 # Splitting the text into words is the purpose.
 one_line() { (set -f; echo $1); }
+
+# `this_moment` prints the time for `docker events --until`. Docker's client cuts `--until 0s` down to a whole second, so
+# that would hide whatever has just happened.
+this_moment() { date +%s.%N; }

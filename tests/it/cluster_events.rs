@@ -19,7 +19,7 @@ fn root_events_tell_of_the_objects_of_the_cluster() {
         let script = format!(
             r#"
             DOCKER_HOST=unix://{}
-            events() {{ docker events --since 1 --until 0s "$@"; }}
+            events() {{ docker events --since 1 --until "$(this_moment)" "$@"; }}
             ended() {{ events -f event=remove | grep -q 'service remove'; }}
             soon ended
             events -f type=secret -f type=config -f type=service --format '{{{{.Scope}}}} {{{{.Type}}}} {{{{.Action}}}}'

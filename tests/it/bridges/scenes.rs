@@ -25,7 +25,7 @@ fn root_containers_meet_by_address_by_link_and_by_name() {
         silent four 10.5.0.4; unknown four one
         fails '' docker exec one grep 10.5.0.4 /etc/hosts
         is 'create connect connect connect disconnect' \
-            docker events --since 1 --until 0s -f network=mine --format '{{.Action}}'
+            docker events --since 1 --until "$(this_moment)" -f network=mine --format '{{.Action}}'
         # A link follows its container to another address.
         docker network disconnect bridge one
         soon inside 'ip addr | grep 172.17.0.2/'; soon fails '' docker exec three grep first /etc/hosts

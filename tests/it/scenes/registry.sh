@@ -38,7 +38,7 @@ prints "*Layer already exists*digest: ${pinned#*@} *" shoal push $R/web:1
 docker tag $R/web:1 $R/team/copy:a
 docker tag busybox $R/team/copy:b
 prints '*Mounted from web*a: digest: *b: digest: *' docker push --all-tags $R/team/copy
-prints "$R/web:1*" docker events --since 1 --until "$(date +%s.%N)" -f event=push --format '{{.Actor.ID}}'
+prints "$R/web:1*" docker events --since 1 --until "$(this_moment)" -f event=push --format '{{.Actor.ID}}'
 prints '{"repositories":?"team/copy","web"?}' ask _catalog
 docker rmi $R/web:1 $R/team/copy:a $R/team/copy:b
 prints "*Digest: ${pinned#*@}*" docker pull $R/web:1

@@ -53,8 +53,8 @@ both update --cpu-shares 200 --restart on-failure:2 web
 both stats --no-stream --format 'table {{.Container}}\t{{.ID}}\t{{.Name}}\t{{.PIDs}}' web
 both system df --format 'table {{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}'
 # Without `--local`, `shoal events` shows the whole cluster, with authors and nodes.
-own=--local both events --since 2020-01-01 --until 0s -f container=ended
-own=--local both events --since 1h --until 0s -f type=volume --format '{{.Action}} {{.Actor.ID}} {{.Time}}'
+own=--local both events --since 2020-01-01 --until "$(this_moment)" -f container=ended
+own=--local both events --since 1h --until "$(this_moment)" -f type=volume --format '{{.Action}} {{.Actor.ID}} {{.Time}}'
 prints "$(docker diff ended | sort)" sort <(shoal diff ended)
 for wrong in 'port web 9' 'attach ended' 'pause ended' 'rename web ended' 'update web' 'inspect absent' 'cp a b' \
     'volume inspect absent' 'rm -f absent' 'rmi -f absent' 'stats --no-stream absent' 'ps --nothing' nothing; do

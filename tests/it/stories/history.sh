@@ -46,8 +46,8 @@ soon eval 'sort followed | cmp - told'
 kill $follower
 
 # Docker's route keeps its scope, and reaches the files.
-is 'exec_start: echo' on worker1 docker events --since 24h --until 0s -f event=exec_start --format '{{.Action}}'
-is '' docker events --since 24h --until 0s -f type=container -f type=task
+is 'exec_start: echo' on worker1 docker events --since 24h --until "$(this_moment)" -f event=exec_start --format '{{.Action}}'
+is '' docker events --since 24h --until "$(this_moment)" -f type=container -f type=task
 grep -rq exec_start "$HOSTS/worker1/data/history"
 no_match -r hunter2 "$HOSTS"/*/data/history
 

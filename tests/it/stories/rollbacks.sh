@@ -41,4 +41,4 @@ soon is '3 3 3 3 3' versions
 has 'Env.V: 1 → 2' shoal svc diff web 1 2
 shoal svc rollback --to 2 web
 soon is '2 2 2 2 2' versions
-has updatestate.new=rollback_completed on manager2 docker events --since 1 --until 0s -f service=web
+has updatestate.new=rollback_completed on manager2 docker events --since 1 --until "$(this_moment)" -f service=web
