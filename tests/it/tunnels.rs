@@ -59,6 +59,9 @@ fn root_exec_and_cp_reach_a_task_on_any_node() {
         assert_eq!(test.shoal_script(script).await, expected);
         let refusal = test.refused("worker1", "svc exec web true").await;
         assert!(refusal.contains("not a swarm manager"), "{refusal}");
+        let refusal = test.refused("worker1", "svc create nowhere.invalid/image").await;
+        assert!(refusal.contains("not a swarm manager"), "{refusal}");
+        assert!(!refusal.contains("could not be accessed"), "{refusal}");
     });
 }
 

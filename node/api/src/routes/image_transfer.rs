@@ -1,6 +1,7 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
 use crate::caller::Permission::{ReadSensitive, Write};
+use crate::cluster::require_manager;
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
 use crate::edge::table::{Route, get, post};
@@ -51,6 +52,8 @@ async fn distribution(
 /// Decides what a service's spec gets for an image's name. A registry that does not answer only costs a warning, as with
 /// Docker's client. A name that nodes disagree on is an error.
 async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
+    // Only a manager can use the answer, so a worker must not keep its user waiting for a registry.
+    require_manager(&api)?;
     // An invalid name is left to the validation of the spec.
     let reference = Reference::parse(&call.query.name).ok();
     let Some(reference) = reference.filter(|reference| reference.digest().is_none()) else {
