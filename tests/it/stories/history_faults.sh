@@ -34,7 +34,8 @@ has 'the events of node `worker1` are missing' events
 soon is 'assigned running stopping' events --node worker1 --service pinned -f type=task
 has state.new=down shoal events --since 24h --until 0s --node worker1 -f type=node
 has begin events --node worker1 -f type=condition
-has 'error from node worker1' shoal svc logs web
+refused 'error from node worker1' shoal svc logs web
+refused 'no such task or service: nothing' shoal svc logs nothing
 
 # Each event is told once, whoever leads, and also without a quorum.
 old=$(leader)

@@ -21,8 +21,13 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     {
         Ok(service) => (&SERVICE_LOGS, service.id, service.spec.task_template),
         Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
-            let task = client.get(&["tasks", name]).json::<Task>().await?;
-            (&TASK_LOGS, task.service_id, task.spec)
+            match client.get(&["tasks", name]).json::<Task>().await {
+                Ok(task) => (&TASK_LOGS, task.service_id, task.spec),
+                Err(error) if error.is_not_found() => {
+                    return Err(CliError::Refused(format!("no such task or service: {name}")));
+                }
+                Err(error) => return Err(error),
+            }
         }
         Err(error) => return Err(error),
     };
@@ -78,6 +83,7 @@ async fn print_lines(
     mut head: impl FnMut(&LogLine) -> String,
 ) -> Result<()> {
     let mut lines = call.json_lines().await?;
+    let mut is_complete = true;
     while let Some(line) = lines.next().await.transpose()? {
         match line {
             LogsLine::Line(line) => {
@@ -85,8 +91,15 @@ async fn print_lines(
                 let text = format!("{time}{}{}", head(&line), line.text);
                 write_out(text.as_bytes(), line.stream == LogStream::Stderr)?;
             }
-            LogsLine::Silent(it) => eprintln!("error from node {}: {}", it.node, it.error),
+            LogsLine::Silent(silent) => {
+                eprintln!("error from node {}: {}", silent.node, silent.error);
+                is_complete = false;
+            }
         }
+    }
+    // A follower gets the missing lines when their node is back.
+    if !is_complete && !flags.follow {
+        return Err(CliError::refused("the logs are incomplete, because a node did not answer"));
     }
     Ok(())
 }
