@@ -200,7 +200,7 @@ impl<Answer, Query, Body> V1Call<Answer, Query, Body> {
     where
         Answer: DeserializeOwned,
     {
-        self.call.json().await
+        self.call.json().await.map_err(CliError::explain_missing_route)
     }
 
     /// For an answer that is not one JSON value.

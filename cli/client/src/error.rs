@@ -105,6 +105,17 @@ impl CliError {
         Self::Refused(format!("{OLD_DAEMON}: upgrade it, or {other_way}"))
     }
 
+    /// Says what it means that a daemon lacks a route of `/shoal/v1`. The code stays, so that a command can fall back.
+    pub(crate) fn explain_missing_route(mut self) -> Self {
+        if let Self::Daemon { code: ErrorCode::NotFound, message, .. } = &mut self
+            && message == "page not found"
+        {
+            "it is too old for this command: upgrade it, or use the `shoal` of its own version"
+                .clone_into(message);
+        }
+        self
+    }
+
     /// Prints the message and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if let Some(text) = self.text() {
