@@ -176,6 +176,10 @@ async fn read_backup(
 }
 
 pub(super) fn operation_id(text: &str) -> ApiResult<OperationId> {
+    if text.is_empty() {
+        let way_out = "it is required: send 25 random digits of base 36, beginning with a digit";
+        return Err(ApiError::field("ID", way_out));
+    }
     text.parse().map_err(|err| ApiError::field("ID", err))
 }
 
