@@ -85,9 +85,10 @@ pub(super) fn broken(err: &StreamError) -> RpcError {
         StreamError::Refused(Refused::UnknownMethod) => {
             unavailable("its version of Shoal is too old for this: upgrade the node")
         }
-        StreamError::Refused(Refused::Access) => {
-            unavailable("it does not know this node as a manager")
-        }
+        StreamError::Refused(Refused::Access) => unavailable(
+            "it does not know this node as a manager: after a restart, try again in a moment",
+        ),
+        StreamError::Lost(_) => unavailable("its answer was cut off: the connection was lost"),
         _ => unavailable(format!("its answer was cut off: {}", chain(err))),
     }
 }

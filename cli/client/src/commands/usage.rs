@@ -45,7 +45,11 @@ pub(crate) async fn usage(client: &Client, args: UsageArgs) -> Result<()> {
     }
     if history.total.milli_cpus.iter().all(Option::is_none) {
         let whose = name.map(|name| format!(" of `{name}`")).unwrap_or_default();
-        let text = format!("no usage{whose} was recorded in that time: try an earlier `--since`");
+        let text = if history.silent_nodes.is_empty() {
+            format!("no usage{whose} was recorded in that time: try an earlier `--since`")
+        } else {
+            format!("no usage{whose} is known: a node keeps its own, so try again when it answers")
+        };
         return Err(CliError::refused(&text));
     }
     print(&table(&history))
