@@ -75,6 +75,7 @@ mod recovery;
 mod recreate;
 mod redis;
 mod registry;
+mod release_table;
 mod releases;
 mod restores;
 mod rollouts;
