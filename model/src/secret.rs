@@ -1,5 +1,6 @@
 //! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may read back.
 
+use crate::codec::Setting;
 use crate::error::ReportedError;
 use crate::redacted::Redacted;
 use crate::{Labels, Meta, SecretId};
@@ -8,6 +9,12 @@ use std::fmt;
 
 /// Maximum bytes of all files of one task. They travel in one message.
 pub const TASK_FILES_BYTES_MAX: usize = 4 << 20;
+
+/// Maximum bytes of a secret that is given as a variable. Linux starts no program with a variable of over 128 KiB.
+pub const VARIABLE_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum bytes of all such variables of one task. Linux usually allows 2 MiB for all arguments and variables.
+pub const TASK_VARIABLES_BYTES_MAX: usize = 512 << 10;
 
 /// Secrets and configs have separate namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,7 +65,7 @@ pub struct Secret {
     pub older: Vec<Revision>,
 }
 
-/// A secret or a config as a file in a container.
+/// A secret or a config as a file in a container, or a secret as a variable of its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretRef {
     pub kind: SecretKind,
@@ -71,6 +78,37 @@ pub struct SecretRef {
     pub mode: u32,
     /// Pinned by the leader, see [`Secret::revision`].
     pub revision: u64,
+    /// [`Self::target`] is the name of an environment variable, and the container gets no file.
+    #[serde(default, with = "Setting::<9, 320>")]
+    pub is_variable: bool,
+}
+
+/// Why the data of a secret can't be the value of a variable. No message quotes the data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum UnfitValue {
+    #[error("a variable can't hold a NUL byte: mount the secret as a file, or store it as base64")]
+    Nul,
+    #[error("a variable must be UTF-8: mount the secret as a file, or store it as base64")]
+    NotText,
+    #[error("a variable has at most {VARIABLE_BYTES_MAX} bytes: mount the secret as a file")]
+    TooLarge,
+}
+
+/// The value that a variable gets from a secret's data. Line ends at its end are left out, as `$(cat FILE)` does, because
+/// editors and `echo` add one that is no part of the password.
+///
+/// # Errors
+/// No variable can hold the data.
+pub fn variable_value(data: &[u8]) -> Result<&str, UnfitValue> {
+    let text = std::str::from_utf8(data).map_err(|_| UnfitValue::NotText)?;
+    let value = text.trim_end_matches(['\n', '\r']);
+    if value.contains('\0') {
+        return Err(UnfitValue::Nul);
+    }
+    if value.len() > VARIABLE_BYTES_MAX {
+        return Err(UnfitValue::TooLarge);
+    }
+    Ok(value)
 }
 
 /// The file that a node receives for one [`SecretRef`].
@@ -168,8 +206,44 @@ impl Secret {
 }
 
 impl SecretRef {
-    /// The absolute path in the container.
+    /// The secret with this `name` as a variable. The leader finds its id, and pins its revision.
+    pub const fn variable(variable: String, name: String) -> Self {
+        Self {
+            kind: SecretKind::Secret,
+            id: SecretId::MIN,
+            name,
+            target: variable,
+            uid: 0,
+            gid: 0,
+            mode: 0o400,
+            revision: 0,
+            is_variable: true,
+        }
+    }
+
+    /// The absolute path in the container. It means nothing for a variable.
     pub fn path(&self) -> String {
         self.kind.path_of(&self.target)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_loses_only_the_line_ends_at_its_end() {
+        for (data, value) in
+            [("pw\n", "pw"), ("pw\r\n", "pw"), (" a\nb \n\n", " a\nb "), ("\n", "")]
+        {
+            assert_eq!(variable_value(data.as_bytes()), Ok(value));
+        }
+    }
+
+    #[test]
+    fn data_that_no_variable_can_hold_is_refused() {
+        assert_eq!(variable_value(b"a\0b"), Err(UnfitValue::Nul));
+        assert_eq!(variable_value(b"\xff"), Err(UnfitValue::NotText));
+        assert_eq!(variable_value(&vec![b'a'; VARIABLE_BYTES_MAX + 1]), Err(UnfitValue::TooLarge));
     }
 }

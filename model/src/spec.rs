@@ -549,6 +549,11 @@ impl TaskSpec {
         self.container.secrets.iter().find(|used| used.id == id).map(|used| used.revision)
     }
 
+    /// Whether the spec gives this secret as a variable.
+    pub fn has_variable_of(&self, id: SecretId) -> bool {
+        self.container.secrets.iter().any(|used| used.is_variable && used.id == id)
+    }
+
     /// The spec itself names a health check or a readiness probe. Only the nodes know whether the image has a check.
     pub fn has_health_check(&self) -> bool {
         let kind = self.container.healthcheck.as_ref().and_then(|check| check.test.first());

@@ -15,6 +15,11 @@ fn root_secrets_and_configs_reach_only_their_nodes_in_each_version() {
 }
 
 #[test]
+fn root_a_secret_as_a_variable_reaches_every_process_and_no_disk() {
+    with_cluster(1, 1, async |test| tell(test, "secret_variables", &[]).await);
+}
+
+#[test]
 fn root_routes_are_declared_in_each_way_and_refused_with_the_way_out() {
     with_cluster(1, 0, async |test| tell(test, "routes", &[]).await);
 }

@@ -165,6 +165,7 @@ impl Context<'_> {
             label.unwrap_or(node).refuse(err.reason);
         }
         self.add_routes(&mut spec.shoal.routes, &mut fields);
+        self.add_secret_variables(&mut spec, &mut fields);
         self.add_volume_policies(&mut spec);
         placement::add(&mut spec.shoal, &mut fields, self.stack, |key| self.has_service(key));
         files.spend_on(&spec, node)?;
@@ -191,6 +192,22 @@ impl Context<'_> {
             if let Some(scoped) = self.secret_name(name) {
                 *name = scoped;
             }
+        }
+    }
+
+    /// Adds those of `x-secret-env` to the variables of the label. A secret of the stack is named by its key.
+    fn add_secret_variables(&self, spec: &mut ServiceSpec, service: &mut Fields<'_>) {
+        let all = &mut spec.shoal.secret_env;
+        for name in all.values_mut() {
+            if let Some(scoped) = self.secret_name(name) {
+                *name = scoped;
+            }
+        }
+        for (variable, node) in service.entries("x-secret-env") {
+            let found = node.text().and_then(|key| self.secrets.find(key, node));
+            all.extend(
+                node.reported(found).map(|secret| (variable.to_owned(), secret.name.clone())),
+            );
         }
     }
 
@@ -349,8 +366,11 @@ fn finish(mut service: Fields<'_>) {
 
 /// The keys of the secrets or configs that these services or builds name.
 fn sources(kind: SecretKind, users: Vec<&Node>) -> BTreeSet<&str> {
-    let lists = users.into_iter().filter_map(|user| user.get(&format!("{kind}s")));
-    lists.flat_map(Node::children).filter_map(|used| used.text_at("source")).collect()
+    let lists = users.iter().filter_map(|user| user.get(&format!("{kind}s")));
+    let files = lists.flat_map(Node::children).filter_map(|used| used.text_at("source"));
+    let maps = users.iter().filter_map(|user| user.get("x-secret-env"));
+    let variables = maps.flat_map(Node::children).filter_map(Node::as_text);
+    files.chain(variables.filter(|_| kind == SecretKind::Secret)).collect()
 }
 
 fn condition(node: &Node) -> Result<Condition> {

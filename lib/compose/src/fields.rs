@@ -20,6 +20,7 @@ const EXTENSIONS: [(&str, &[&str]); 2] = [
             "x-rebalance",
             "x-rebalance-after",
             "x-routes",
+            "x-secret-env",
         ],
     ),
     ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),

@@ -12,6 +12,7 @@ type Rewrite = fn(&mut Node) -> Result<()>;
 /// Where a rewrite applies, in this order. `*` is every item or value.
 const REWRITES: &[(&str, Rewrite)] = &[
     ("services.*.environment", pairs),
+    ("services.*.x-secret-env", pairs),
     ("services.*.labels", pairs),
     ("services.*.sysctls", pairs),
     ("services.*.deploy.labels", pairs),

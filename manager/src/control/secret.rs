@@ -50,8 +50,11 @@ impl Handler for RemoveSecret {
         if !users.is_empty() {
             let kind = secret.spec.kind;
             let name = &secret.spec.name;
+            let is_variable =
+                call.state.secret_users(id).all(|user| user.spec.task.has_variable_of(id));
+            let flag = if is_variable { "secret-env" } else { kind.as_str() };
             return Err(Failure::precondition(format!(
-                "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{kind}-rm` first",
+                "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{flag}-rm` first",
                 if users.len() == 1 { "" } else { "s" },
                 users.join(", ")
             )));

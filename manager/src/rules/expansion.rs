@@ -99,7 +99,12 @@ impl<'a> FileValues<'a> {
         let file = |used: &SecretRef| Some(((used.kind, used.path()), data(used)?));
         Self {
             variables: container.env.iter().filter_map(|it| it.split_once('=')).collect(),
-            files: container.secrets.iter().filter_map(file).collect(),
+            files: container
+                .secrets
+                .iter()
+                .filter(|used| !used.is_variable)
+                .filter_map(file)
+                .collect(),
         }
     }
 
@@ -153,6 +158,7 @@ mod tests {
             gid: 0,
             mode: 0,
             revision: 1,
+            is_variable: false,
         };
         let container = ContainerSpec { secrets: vec![used], ..ContainerSpec::default() };
         let values = FileValues::new(&container, |_| Some(password.as_bytes()));

@@ -55,14 +55,14 @@ pub(crate) fn replacement(
         for user in state.secret_users(stored.id) {
             validate::task_files(state, &user.spec, Some(&secret))?;
         }
+        services = rolled(state, &secret, is_spared, now);
         if spec.on_change == OnChange::Restart {
-            services = rolled(state, &secret, is_spared, now);
             let needed = needed_revisions(state, &secret, &services);
             secret.older.retain(|revision| needed.contains(&revision.number));
-            trim_histories(&mut services, &secret);
         } else {
             secret.older.clear();
         }
+        trim_histories(&mut services, &secret);
     }
     // Services first: the store checks that none of them is left behind.
     let services = services.into_iter().map(|service| Object::Service(Box::new(service)));
@@ -89,7 +89,7 @@ fn without_proofs<'a>(state: &'a State, secret: &'a str) -> impl Iterator<Item =
     })
 }
 
-/// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.
+/// The users of the secret that need new tasks for it, updated to its newest revision. A job gets it when the user runs the job again.
 /// Those that are spared are written back as they are.
 fn rolled(
     state: &State,
@@ -97,7 +97,12 @@ fn rolled(
     is_spared: &dyn Fn(&Service) -> bool,
     now: Timestamp,
 ) -> Vec<Service> {
-    let users = state.secret_users(secret.id).filter(|user| user.spec.job.is_none());
+    // No running process can be given a new variable.
+    let needs_new_tasks = |user: &Service| {
+        secret.spec.on_change == OnChange::Restart || user.spec.task.has_variable_of(secret.id)
+    };
+    let users = state.secret_users(secret.id);
+    let users = users.filter(|user| user.spec.job.is_none() && needs_new_tasks(user));
     let updated = users.map(|user| {
         if is_spared(user) {
             return user.clone();

@@ -168,6 +168,12 @@ pub(crate) fn pinned(
             new.zone.clone_from(&old.zone);
         }
         for used in &mut spec.task.container.secrets {
+            // A request names the secret of a variable only by its name.
+            if used.is_variable
+                && let Some(secret) = state.secret_by_name(used.kind, &used.name)
+            {
+                used.id = secret.id;
+            }
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
             used.revision = kept.and_then(|kept| kept.task.revision_of(used.id)).unwrap_or(newest);
         }

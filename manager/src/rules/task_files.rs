@@ -6,6 +6,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::error::ReportedError;
 use shoal_model::secret::{
     OnChange, Revision, SecretKind, SecretRef, TASK_FILES_BYTES_MAX, TaskFile, TaskFiles,
+    UnfitValue, variable_value,
 };
 use shoal_model::session::AssignmentChange;
 use shoal_model::template::Placeholder;
@@ -21,6 +22,8 @@ enum FileError {
     ServiceRemoved,
     #[error(transparent)]
     Template(#[from] FillError),
+    #[error(transparent)]
+    Variable(#[from] UnfitValue),
     #[error("the templates of the service's tasks are too large together")]
     TemplatesTooLarge,
     #[error("the task's files have over {TASK_FILES_BYTES_MAX} bytes")]
@@ -90,6 +93,10 @@ fn file(
     let Revision { number, data } = secret.revision(used.revision);
     let data =
         if secret.spec.templated { Redacted(fill((used.kind, &data.0))?) } else { data.clone() };
+    if used.is_variable {
+        let data = Redacted(variable_value(&data.0)?.into());
+        return Ok(TaskFile { content: Revision { number: *number, data }, signal: None });
+    }
     let signal = match &secret.spec.on_change {
         OnChange::Signal(name) => Some(name.clone()),
         OnChange::Restart | OnChange::Nothing => None,

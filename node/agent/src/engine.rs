@@ -86,8 +86,7 @@ impl EngineRuntime {
         config.labels.clear();
         config.owner = Owner::Rehearsal;
         config.host.network_mode = shoal_engine::NetworkMode::None;
-        let files = FileDir::new(&self.files_root, task.id).mounts(&task.spec.container.secrets);
-        config.host.mounts.extend(files.into_iter().map(Into::into));
+        FileDir::new(&self.files_root, task.id).grant(&task.spec.container.secrets, &mut config);
         Ok(self.engine.create(Some(name), config).await.map_err(error)?.id)
     }
 
@@ -263,8 +262,7 @@ impl TaskRuntime for EngineRuntime {
         };
         let mut config = config(task, deadline)?;
         crate::hardware::grant(task, &mut config);
-        let files = FileDir::new(&self.files_root, task.id).mounts(&task.spec.container.secrets);
-        config.host.mounts.extend(files.into_iter().map(Into::into));
+        FileDir::new(&self.files_root, task.id).grant(&task.spec.container.secrets, &mut config);
         let _kept = self.networks.provide(&self.engine, task, &mut config).await.map_err(error)?;
         let created = self.engine.create(Some(name), config).await.map_err(error)?;
         Ok(created.id)

@@ -1,11 +1,12 @@
 //! The secrets and configs of a task, in a tmpfs of its own. They outlive the daemon and never reach a disk.
 //!
-//! Each file is named by its position in the spec, and is bound into the task's containers read-only. The list of their
-//! revisions is written last, so work that a crash cuts short is done again. Everything here blocks.
+//! Each file is named by its position in the spec, and is bound into the task's containers read-only, or read as the value
+//! of a variable. The list of their revisions is written last, so work that a crash cuts short is done again. Everything here blocks.
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use shoal_atomic_file::Durability;
+use shoal_engine::{ContainerConfig, SecretVariable};
 use shoal_model::TaskId;
 use shoal_model::secret::{SecretRef, TaskFile};
 use shoal_model::spec::{Mount, MountKind};
@@ -36,13 +37,20 @@ impl FileDir {
         self.0.join(REVISIONS).exists()
     }
 
-    pub(crate) fn mounts(&self, references: &[SecretRef]) -> Vec<Mount> {
-        let bound = references.iter().enumerate().map(|(place, used)| {
-            let source = self.file(place).to_string_lossy().into_owned();
+    /// Gives a container the files, as mounts and as variables.
+    pub(crate) fn grant(&self, references: &[SecretRef], config: &mut ContainerConfig) {
+        for (place, used) in references.iter().enumerate() {
+            let file = self.file(place);
+            if used.is_variable {
+                config.secret_env.push(SecretVariable { name: used.target.clone(), file });
+                continue;
+            }
+            let source = file.to_string_lossy().into_owned();
             let kind = MountKind::Bind { source, propagation: String::new() };
-            Mount { kind, target: used.path(), read_only: true, options: Default::default() }
-        });
-        bound.collect()
+            let mount =
+                Mount { kind, target: used.path(), read_only: true, options: Default::default() };
+            config.host.mounts.push(mount.into());
+        }
     }
 
     /// Writes the files if one has a newer revision, and returns the signals that are due before [`Self::commit`].

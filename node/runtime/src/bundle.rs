@@ -4,6 +4,7 @@
 //! `shoal.json` holds the settings that OCI lacks. The shim adds `state.json` when the container exists, `exit.json`
 //! when it is over, and listens on `shim.sock`.
 
+use crate::secret_env::SecretVariable;
 use oci_spec::runtime::{LinuxNamespace, LinuxNamespaceType, Spec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_atomic_file::Durability;
@@ -47,6 +48,9 @@ pub struct ShimSpec {
     /// container's end waits until the whole file system of the layer is.
     #[serde(default)]
     pub volatile: bool,
+    /// Variables that the shim adds to those of `config.json`, so that their values are never in the bundle.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secret_env: Vec<SecretVariable>,
 }
 
 impl ShimSpec {
@@ -63,6 +67,7 @@ impl ShimSpec {
             init: false,
             remap: None,
             volatile: false,
+            secret_env: Vec::new(),
         }
     }
 }

@@ -23,6 +23,7 @@
 //!
 //! * All essential state of a container is in its bundle, so the daemon and the shim can each be killed at any time.
 //! * A container never outlives its shim.
+//! * The value of a [`SecretVariable`] is in no file of the bundle.
 //! * The fencing deadline holds even while the daemon is dead or stopped.
 //! * The process of an exec gets the same seccomp filter, capabilities, namespaces and cgroup as its container.
 //! * The shim's protocol is frozen, because shims outlive upgrades (docs/explanations/shim-and-netd.md). A daemon never
@@ -44,6 +45,7 @@ mod procfs;
 mod proto;
 pub mod sandbox;
 pub mod seccomp;
+mod secret_env;
 mod shim;
 pub mod spec;
 pub mod stats;
@@ -60,6 +62,7 @@ pub use container::open_subpath;
 pub use failure::{Failure, Stage};
 pub use id_map::{IdMap, IdRanges};
 pub use procfs::boot_name;
+pub use secret_env::{SecretVariable, UnreadableVariable};
 pub use shim::{ShimArgs, shim_main};
 pub use spec::default_spec;
 pub use stats::{BlockIoStats, Stats};

@@ -379,6 +379,9 @@ pub(crate) struct CreateArgs {
     /// Mount a secret: NAME, or source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL
     #[arg(long = "secret")]
     pub(crate) secrets: Vec<String>,
+    /// Set an environment variable from a secret, which no inspect shows: VARIABLE=SECRET
+    #[arg(long, value_name = "VARIABLE=SECRET")]
+    pub(crate) secret_env: Vec<String>,
     /// Mount a config, written like --secret
     #[arg(long = "config")]
     pub(crate) configs: Vec<String>,
@@ -541,6 +544,12 @@ pub(crate) struct UpdateArgs {
     /// Remove a secret by its name, id or target
     #[arg(long)]
     pub(crate) secret_rm: Vec<String>,
+    /// Set an environment variable from a secret
+    #[arg(long, value_name = "VARIABLE=SECRET")]
+    pub(crate) secret_env_add: Vec<String>,
+    /// Remove a variable that is set from a secret, by its name or the secret's
+    #[arg(long, value_name = "VARIABLE")]
+    pub(crate) secret_env_rm: Vec<String>,
     /// Add a config
     #[arg(long)]
     pub(crate) config_add: Vec<String>,

@@ -23,6 +23,11 @@ pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds)
     Flag("--apart-rm", &args.apart_rm).remove(&mut spec.shoal.apart, names)?;
     Flag("--label-rm", &args.label_rm).remove_labels(spec, |spec| &mut spec.labels)?;
     ports(spec, &args.publish_rm)?;
+    let mut variables = Vec::from_iter(std::mem::take(&mut spec.shoal.secret_env));
+    Flag("--secret-env-rm", &args.secret_env_rm).remove(&mut variables, |(variable, secret)| {
+        vec![variable.clone(), format!("{variable}={secret}"), secret.clone()]
+    })?;
+    spec.shoal.secret_env.extend(variables);
     let key_of = |text: &str| Ok(route::read("--route-rm", text)?.key());
     Flag("--route-rm", &args.route_rm)
         .remove_as(&mut spec.shoal.routes, key_of, |it| vec![it.key()])?;

@@ -1,9 +1,11 @@
-//! Turns `--secret` and `--config` into the references in a service's spec.
+//! Turns `--secret`, `--secret-env` and `--config` into the references in a service's spec.
 
 use super::parse;
 use crate::error::Result;
 use shoal_model::secret::SecretKind;
+use shoal_wire::docker::labels::SECRET_VARIABLES;
 use shoal_wire::docker::task_spec::{FileReference, FileTarget};
+use shoal_wire::docker::value::Labels;
 
 /// `NAME` or `source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL`: the source, and the file.
 pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)> {
@@ -35,4 +37,14 @@ pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)>
 pub(crate) fn add(references: &mut Vec<FileReference>, added: &[FileReference]) {
     references.retain(|used| !added.contains(used));
     references.extend_from_slice(added);
+}
+
+/// Adds the variables that the values of `flag` name. Each replaces one of the same name.
+pub(super) fn add_variables(variables: &mut Labels, flag: &str, texts: &[String]) -> Result<()> {
+    for text in texts {
+        let expected = || format!("expected {}", SECRET_VARIABLES.expected);
+        let pairs = (SECRET_VARIABLES.parse)(text).filter(|pairs| !pairs.is_empty());
+        variables.extend(pairs.ok_or_else(|| parse::invalid(flag, text, &expected()))?);
+    }
+    Ok(())
 }

@@ -38,6 +38,7 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
     };
     endpoint::create(&mut spec, args)?;
     add_devices(&mut spec.shoal.devices, &args.devices);
+    super::secret::add_variables(&mut spec.shoal.secret_env, "--secret-env", &args.secret_env)?;
     add_affinities(&mut spec.shoal.near, "--near", &args.near)?;
     add_affinities(&mut spec.shoal.apart, "--apart", &args.apart)?;
     super::route::add(&mut spec.shoal.routes, "--route", &args.routes)?;
@@ -112,6 +113,8 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     container.mounts.extend(added);
     endpoint::update(spec, args, ids)?;
     add_devices(&mut spec.shoal.devices, &args.device_add);
+    let variables = &mut spec.shoal.secret_env;
+    super::secret::add_variables(variables, "--secret-env-add", &args.secret_env_add)?;
     add_affinities(&mut spec.shoal.near, "--near-add", &args.near_add)?;
     add_affinities(&mut spec.shoal.apart, "--apart-add", &args.apart_add)?;
     super::route::add(&mut spec.shoal.routes, "--route-add", &args.route_add)?;

@@ -112,6 +112,22 @@ pub const LIST: Form<Vec<String>> = Form {
     show: |items| items.join(","),
 };
 
+/// Variables and the names of their secrets, as `VARIABLE=SECRET` with commas between them.
+pub const SECRET_VARIABLES: Form<Labels> = Form {
+    expected: "VARIABLE=SECRET, such as DB_PASSWORD=db-password",
+    parse: |text| {
+        let pair = |item: &str| {
+            let (variable, secret) = item.trim().split_once('=')?;
+            Some((variable.to_owned(), secret.to_owned()))
+        };
+        text.split_terminator(',').map(pair).collect()
+    },
+    show: |pairs| {
+        let items = pairs.iter().map(|(variable, secret)| format!("{variable}={secret}"));
+        Vec::from_iter(items).join(",")
+    },
+};
+
 /// Addresses or blocks of addresses, with commas between them.
 pub const BLOCKS: Form<Vec<IpNet>> = Form {
     expected: "addresses or blocks such as 10.0.0.0/8",

@@ -6,7 +6,7 @@ use super::affinity::{AFFINITIES, Affinity};
 use super::autoscale::Autoscale;
 use super::labels::{
     BLOCKS, BLOCKS_OR_NONE, BYTES, COUNT, Direction, Form, LIST, LabelError, MILLISECONDS,
-    MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer,
+    MILLISECONDS_OR_ZERO, SECONDS, SECRET_VARIABLES, TEXT, Transfer,
 };
 use super::route::{self, Route};
 use super::volume_policy::{self, VolumePolicy};
@@ -58,6 +58,8 @@ objects! {
         privileged: bool,
         /// Lets the tasks reach the cloud's metadata service, even if the cluster closes it.
         cloud_metadata: bool,
+        /// Environment variables that get their values from secrets: the name of each one's secret, by the variable.
+        secret_env: BTreeMap<String, String>,
         /// Each is `/HOST[:/CONTAINER][:rwm]` or `VENDOR/CLASS=NAME`.
         devices: Vec<String>,
         /// The size of /dev/shm; zero: the node's default.
@@ -162,6 +164,7 @@ impl ServiceSettings {
         to.optional("shoal.overlap", &mut self.overlap, Form::plain("skip, queue or replace"))?;
         to.plain("shoal.privileged", &mut self.privileged, Form::plain("true or false"))?;
         to.plain("shoal.cloud-metadata", &mut self.cloud_metadata, Form::plain("true or false"))?;
+        to.plain("shoal.secret-env", &mut self.secret_env, SECRET_VARIABLES)?;
         to.plain("shoal.devices", &mut self.devices, LIST)?;
         to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
         to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;

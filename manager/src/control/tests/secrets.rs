@@ -53,6 +53,23 @@ async fn the_store_refuses_decisions_that_overlooked_a_service() {
     }
 }
 
+#[tokio::test]
+async fn new_data_replaces_the_tasks_with_a_variable_even_if_files_are_rewritten_in_place() {
+    let world = World::new();
+    let mut secret = creation();
+    secret.spec.on_change = OnChange::Nothing;
+    world.ask(secret.clone()).await.unwrap();
+    let mut spec = spec("web");
+    spec.task.container.secrets.push(SecretRef::variable("PW".to_owned(), "pw".to_owned()));
+    world.create(spec).await.unwrap();
+    let in_place = |byte| UpdateSecret { spec: secret.spec.clone(), ..update(&world, byte) };
+    let refusal = world.ask(in_place(0)).await.unwrap_err();
+    assert!(refusal.message.contains("NUL"), "{refusal}");
+    world.ask(in_place(2)).await.unwrap();
+    let service = world.service().await.service;
+    assert_eq!((service.spec_version, service.spec.task.revision_of(ID)), (2, Some(2)));
+}
+
 fn creation() -> CreateSecret {
     let spec = SecretSpec {
         kind: SecretKind::Secret,
@@ -87,6 +104,7 @@ async fn with_user() -> World {
         gid: 0,
         mode: 0o400,
         revision: 0,
+        is_variable: false,
     });
     world.create(spec).await.unwrap();
     world

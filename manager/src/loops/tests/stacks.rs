@@ -259,7 +259,17 @@ fn shop(version: &str) -> Vec<Item> {
     let Content::Service(user) = &mut web.content else { unreachable!() };
     let id = SecretId::MIN;
     let target = name.clone();
-    let used = SecretRef { kind, id, name, target, uid: 0, gid: 0, mode: 0o400, revision: 0 };
+    let used = SecretRef {
+        kind,
+        id,
+        name,
+        target,
+        uid: 0,
+        gid: 0,
+        mode: 0o400,
+        revision: 0,
+        is_variable: false,
+    };
     user.spec.task.container.secrets.push(used);
     let secret = Item { place: String::new(), content: Content::Secret(Box::new(secret)) };
     vec![secret, service("db", version, &[]), web]

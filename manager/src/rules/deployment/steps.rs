@@ -174,9 +174,14 @@ impl<'a> Steps<'a> {
         // A rollback writes old data as a new revision. A service that still has that data needs no new tasks.
         let is_stale = |used: &SecretRef| {
             state.secret(used.id).is_some_and(|secret| {
-                is_of(self.name, &secret.spec.labels)
-                    && secret.spec.on_change == OnChange::Restart
-                    && secret.revision(used.revision).data != secret.newest.data
+                let has_other_data = match secret.spec.on_change {
+                    OnChange::Restart => secret.revision(used.revision).data != secret.newest.data,
+                    // A file is rewritten in place, but no running process can be given a new variable.
+                    OnChange::Signal(_) | OnChange::Nothing => {
+                        used.is_variable && used.revision < secret.newest.number
+                    }
+                };
+                is_of(self.name, &secret.spec.labels) && has_other_data
             })
         };
         // New data is no reason for a job to do its work again. Its next run gets the newest anyway.

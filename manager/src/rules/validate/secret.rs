@@ -5,13 +5,19 @@ use crate::rules::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count}
 use crate::store::State;
 use shoal_model::certificate::{SECRET_LABEL, Source};
 use shoal_model::container::Signal;
-use shoal_model::secret::{OnChange, SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
+use shoal_model::secret::{
+    OnChange, SecretKind, SecretRef, SecretSpec, TASK_FILES_BYTES_MAX, TASK_VARIABLES_BYTES_MAX,
+    variable_value,
+};
 use shoal_model::{ContainerSpec, Secret, ServiceSpec, template};
 use shoal_transport::ca::site::Site;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 const FIELD: &str = "TaskTemplate.ContainerSpec";
+const VARIABLES_FIELD: &str = "Shoal.SecretEnv";
 const NAME_CHARS_MAX: usize = 64;
+const VARIABLE_CHARS_MAX: usize = 255;
 
 pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
     let SecretSpec { kind, name, .. } = spec;
@@ -51,7 +57,7 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Checks that each file has a target path of its own.
+/// Checks that each file has a target path of its own, and each variable a name of its own.
 pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
     list_bound(&format!("{FIELD}.Secrets"), &spec.secrets)?;
     let mut taken: BTreeSet<_> = spec
@@ -61,7 +67,8 @@ pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
         .chain(spec.image_mounts.iter().map(|mount| &mount.target))
         .map(|target| SecretKind::Config.path_of(target))
         .collect();
-    for used in &spec.secrets {
+    variables(spec)?;
+    for used in spec.secrets.iter().filter(|used| !used.is_variable) {
         let field = format!("{FIELD}.{}s.File", used.kind.field());
         let target = &used.target;
         no_nul(&field, target)?;
@@ -79,6 +86,45 @@ pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
+fn variables(spec: &ContainerSpec) -> Result<(), Invalid> {
+    let plain: BTreeSet<_> = spec.env.iter().filter_map(|entry| entry.split('=').next()).collect();
+    for used in spec.secrets.iter().filter(|used| used.is_variable) {
+        let variable = used.target.as_str();
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
+        let is_name = (1..=VARIABLE_CHARS_MAX).contains(&variable.len());
+        ensure(is_name && variable.chars().all(is_allowed), VARIABLES_FIELD, || {
+            format!(
+                "`{}` is an invalid name for a variable: use 1 to {VARIABLE_CHARS_MAX} letters, digits, `_`, `.` and `-`",
+                variable.escape_debug()
+            )
+        })?;
+        ensure(!plain.contains(variable), VARIABLES_FIELD, || {
+            format!(
+                "`{variable}` is also set as a plain variable: remove that with `--env-rm {variable}`, or from \
+                 `environment` and `env_file` in a stack"
+            )
+        })?;
+    }
+    Ok(())
+}
+
+/// Checks that the variable can hold `data`, beside the `earlier_bytes` of the service's other variables.
+fn variable_data(
+    service: &str,
+    used: &SecretRef,
+    data: &[u8],
+    earlier_bytes: usize,
+) -> Result<(), Invalid> {
+    let place = format!("secret `{}` as `{}` in service `{service}`", used.name, used.target);
+    let value = variable_value(data)
+        .map_err(|why| Invalid::new(VARIABLES_FIELD, format!("{place}: {why}")))?;
+    ensure(earlier_bytes + value.len() <= TASK_VARIABLES_BYTES_MAX, VARIABLES_FIELD, || {
+        format!(
+            "{place}: the variables from secrets have over {TASK_VARIABLES_BYTES_MAX} bytes together: mount some as files"
+        )
+    })
+}
+
 /// The tasks of the service could have their files, with the newest revision of `changed`.
 pub(crate) fn task_files(
     state: &State,
@@ -86,12 +132,16 @@ pub(crate) fn task_files(
     changed: Option<&Secret>,
 ) -> Result<(), Invalid> {
     if let Some(used) = state.missing_secret(spec) {
+        if used.is_variable {
+            let problem = format!("secret not found: {} (for `{}`)", used.name, used.target);
+            return Err(Invalid::new(VARIABLES_FIELD, problem));
+        }
         let problem = format!("{} not found: {} (id {})", used.kind, used.name, used.id);
         return Err(Invalid::new(format!("{FIELD}.{}s", used.kind.field()), problem));
     }
     let container = &spec.task.container;
     let name = &spec.name;
-    let data_of = |used: &shoal_model::secret::SecretRef| {
+    let data_of = |used: &SecretRef| {
         let newer = changed.filter(|secret| secret.id == used.id).map(|secret| &secret.newest);
         Some(newer.unwrap_or(state.secret(used.id)?.revision(used.revision)).data.0.as_slice())
     };
@@ -100,9 +150,10 @@ pub(crate) fn task_files(
     let count = task_count(state, spec);
     let mut bytes = 0;
     let mut templated_bytes = 0;
+    let mut variable_bytes = 0;
     for used in &container.secrets {
         let Some((secret, data)) = state.secret(used.id).zip(data_of(used)) else { continue };
-        let mut size = data.len();
+        let mut content = Cow::Borrowed(data);
         if secret.spec.templated {
             let filled =
                 values.fill((used.kind, data), &spec.labels, longest, &mut templated_bytes);
@@ -110,9 +161,13 @@ pub(crate) fn task_files(
                 let place = format!("{} `{}` in service `{name}`", used.kind, used.name);
                 Invalid::new(FIELD, format!("{place}: {why}"))
             })?;
-            size = size.max(filled.len());
+            content = Cow::Owned(filled);
         }
-        bytes += size;
+        if used.is_variable {
+            variable_data(name, used, &content, variable_bytes)?;
+            variable_bytes += content.len();
+        }
+        bytes += data.len().max(content.len());
         ensure(bytes <= TASK_FILES_BYTES_MAX, FIELD, || {
             format!(
                 "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"

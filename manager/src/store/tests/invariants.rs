@@ -48,7 +48,17 @@ fn a_service_names_a_secret_by_its_real_name() {
     let user = |name: &str| {
         let name = name.to_owned();
         let target = String::new();
-        let used = SecretRef { kind, id, name, target, uid: 0, gid: 0, mode: 0, revision: 1 };
+        let used = SecretRef {
+            kind,
+            id,
+            name,
+            target,
+            uid: 0,
+            gid: 0,
+            mode: 0,
+            revision: 1,
+            is_variable: false,
+        };
         let mut service = service(2, "db");
         service.spec.task.container.secrets.push(used);
         vec![create(Object::Service(Box::new(service)))]

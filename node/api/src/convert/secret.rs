@@ -87,12 +87,23 @@ pub(super) fn read_references(
         };
         let uid = owner("File.UID", &file.uid)?;
         let gid = owner("File.GID", &file.gid)?;
-        Ok(SecretRef { kind, id, name, uid, gid, target: file.name, mode: file.mode, revision: 0 })
+        Ok(SecretRef {
+            kind,
+            id,
+            name,
+            uid,
+            gid,
+            target: file.name,
+            mode: file.mode,
+            revision: 0,
+            is_variable: false,
+        })
     })
 }
 
 pub(super) fn write_references(kind: SecretKind, references: &[SecretRef]) -> Vec<FileReference> {
-    let written = references.iter().filter(|used| used.kind == kind).map(|used| {
+    let files = references.iter().filter(|used| used.kind == kind && !used.is_variable);
+    let written = files.map(|used| {
         let uid = used.uid.to_string();
         let gid = used.gid.to_string();
         let file = FileTarget { name: used.target.clone(), uid, gid, mode: used.mode };

@@ -9,6 +9,7 @@ use shoal_model::automation::Autoscale;
 use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{Probe, ProbeKind};
 use shoal_model::schedule::Schedule;
+use shoal_model::secret::SecretRef;
 use shoal_model::zone::Zone;
 use shoal_wire::docker::affinity::Affinity as WireAffinity;
 use shoal_wire::docker::autoscale::{self, ReplicaRange};
@@ -39,6 +40,9 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
     spec.task.container.privileged = settings.privileged;
     spec.task.container.cloud_metadata = settings.cloud_metadata;
     spec.task.container.devices = settings.devices;
+    let variables = settings.secret_env.into_iter();
+    let variables = variables.map(|(variable, secret)| SecretRef::variable(variable, secret));
+    spec.task.container.secrets.extend(variables);
     spec.task.container.shm_size_bytes = settings.shm_size_bytes;
     spec.task.container.cpu_shares = settings.cpu_shares;
     Ok(())
@@ -68,6 +72,12 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         privileged: container.privileged,
         cloud_metadata: container.cloud_metadata,
         devices: container.devices.clone(),
+        secret_env: container
+            .secrets
+            .iter()
+            .filter(|used| used.is_variable)
+            .map(|used| (used.target.clone(), used.name.clone()))
+            .collect(),
         shm_size_bytes: container.shm_size_bytes,
         cpu_shares: container.cpu_shares,
         routes: spec.routes.iter().map(route::write).collect(),

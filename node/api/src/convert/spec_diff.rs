@@ -70,6 +70,11 @@ fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     for used in &spec.task.container.secrets {
         let name = &used.name;
         let revision = used.revision;
+        if used.is_variable {
+            let text = format!("{name} version {revision}");
+            all.insert(format!("Shoal.SecretEnv.{}", used.target), text.into());
+            continue;
+        }
         let text =
             format!("{name} version {revision}, {}:{} {:04o}", used.uid, used.gid, used.mode);
         all.insert(format!("{CONTAINER}.{}s.{}", used.kind.field(), used.path()), text.into());

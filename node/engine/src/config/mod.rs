@@ -433,6 +433,9 @@ pub struct ContainerConfig {
     pub stdin_once: bool,
     /// `KEY=value`; `KEY` alone removes it.
     pub env: Vec<String>,
+    /// Variables from secrets, which replace those of [`Self::env`]. No request of the API can set them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secret_env: Vec<shoal_runtime::SecretVariable>,
     /// Command; `None`: the image's, unless the entrypoint is given.
     pub cmd: Option<Vec<String>>,
     /// Entrypoint; `None`: the image's. An empty one removes it; `[""]` removes the image's command too.

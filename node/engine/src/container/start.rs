@@ -384,6 +384,7 @@ async fn write_bundle(
     shim.init = env.policy().wants_init(&record.config.host);
     shim.volatile = record.config.host.auto_remove;
     shim.remap.clone_from(&record.config.host.id_map);
+    shim.secret_env.clone_from(&record.config.secret_env);
     blocking("bundle", move || {
         shim.log = super::logs::prepare(&env.options, &record, &dir)?;
         let hostname = record.hostname();

@@ -10,7 +10,7 @@ pub(crate) mod yaml;
 use crate::config::merge::Command;
 use crate::config::security::Security;
 use crate::config::{ContainerConfig, NamespaceMode, NetworkMode};
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, Result, chain};
 use crate::info::MountPoint;
 use crate::oci::cdi::Edits;
 use crate::oci::user::Identity;
@@ -133,19 +133,19 @@ pub(crate) fn exec_process(
     let mut process = base::process(exec.cmd.clone());
     let capabilities =
         if exec.privileged { capabilities::available() } else { capability_set(config)? };
-    let mut env = environment(config, &identity.home, exec.tty, "");
+    process.set_env(Some(environment(config, &identity.home, exec.tty, "")));
+    // This process reaches the shim through its socket, and is in no file.
+    for variable in &config.secret_env {
+        variable.give_to(&mut process).map_err(|err| EngineError::conflict(chain(&err)))?;
+    }
     for entry in &exec.env {
-        set_variable(&mut env, entry);
+        set_variable(process.env_mut().get_or_insert_default(), entry);
     }
     let dir = match (exec.working_dir.as_str(), config.working_dir.as_str()) {
         ("", "") => "/",
         ("", dir) | (dir, _) => dir,
     };
-    process
-        .set_env(Some(env))
-        .set_cwd(dir.into())
-        .set_terminal(Some(exec.tty))
-        .set_user(user(identity));
+    process.set_cwd(dir.into()).set_terminal(Some(exec.tty)).set_user(user(identity));
     process.set_capabilities(Some(process_sets(identity, &capabilities)));
     process.set_rlimits(rlimits(config)?);
     process.set_oom_score_adj(Some(config.host.oom_score_adj));

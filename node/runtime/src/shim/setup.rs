@@ -112,9 +112,13 @@ struct Plan {
 }
 
 fn plan(bundle: &Bundle) -> Result<Plan, Failure> {
-    let spec = bundle.read_config().map_err(|e| bundle_failure(&e))?;
+    let mut spec = bundle.read_config().map_err(|e| bundle_failure(&e))?;
     let shim = bundle.read_shim_spec().map_err(|e| bundle_failure(&e))?;
     container::validate(&spec)?;
+    if let Some(process) = spec.process_mut() {
+        let given = shim.secret_env.iter().try_for_each(|variable| variable.give_to(process));
+        given.map_err(|error| Failure::new(Stage::Bundle, chain(&error)))?;
+    }
     let linux = spec.linux().as_ref();
     let mut namespaces = linux.iter().flat_map(|linux| linux.namespaces()).flatten();
     if namespaces.any(|one| one.typ() == LinuxNamespaceType::Pid && one.path().is_none())

@@ -55,6 +55,7 @@ async fn leave_out_unwritten(client: &Client, stack: &mut Stack) -> Result<()> {
     for service in &stack.services {
         let container = &service.spec.task_template.container_spec;
         wanted.extend(container.secrets.iter().chain(&container.configs).map(|it| it.name.clone()));
+        wanted.extend(service.spec.shoal.secret_env.values().cloned());
     }
     stack.secrets.retain(|secret| {
         wanted.contains(&secret.name) || secret.spec.as_ref().is_none_or(|spec| spec.data.is_some())
