@@ -63,6 +63,7 @@ mod netstate_changes;
 pub mod network;
 pub mod node;
 pub mod object;
+pub mod one_off;
 mod opaque;
 pub mod placement;
 pub mod platform;

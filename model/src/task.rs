@@ -1,7 +1,8 @@
 //! Tasks: one unit of a service, bound to one node.
 
-use crate::codec::Added;
+use crate::codec::{Added, Setting};
 use crate::network::Endpoint;
+use crate::one_off::OneOff;
 use crate::spec::{OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -366,12 +367,16 @@ pub struct Task {
     pub advanced_at: Option<Timestamp>,
     /// Its service had routes when the task was made, so it needs an address that proxies can reach.
     pub routed: bool,
+    /// Set if the task runs one command for a client, and is no replica of its service.
+    #[serde(default, with = "Setting::<9, 321>")]
+    pub one_off: Option<OneOff>,
 }
 
 impl Task {
-    /// The name of its container and in `service ps`: `web.3` or `web.<node id>`.
+    /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a one-off task.
     pub fn name(&self) -> String {
         match (self.slot, self.node_id) {
+            _ if self.one_off.is_some() => format!("{}.run", self.service_name),
             (0, Some(node_id)) => format!("{}.{node_id}", self.service_name),
             (slot, _) => format!("{}.{slot}", self.service_name),
         }

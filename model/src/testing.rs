@@ -131,6 +131,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         named_resources: Vec::new(),
         advanced_at: None,
         routed: false,
+        one_off: None,
     }
 }
 

@@ -29,7 +29,7 @@ struct TaskEntry {
     reserved: Resources,
     generic: Box<[(String, u64)]>,
     ports: Box<[(Protocol, u16)]>,
-    /// Whether the task should run, and so counts for the spread and for the replica limit.
+    /// Whether the task is a replica that should run, and so counts for the spread and for the replica limit.
     wanted: bool,
 }
 
@@ -88,6 +88,7 @@ impl Cluster {
     /// A task appeared or changed.
     pub fn upsert_task(&mut self, task: &Task) {
         if matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+            && task.one_off.is_none()
             && let Some(node_id) = task.node_id
         {
             self.record_failure(task.service_id, node_id, task.status.at);
@@ -113,7 +114,7 @@ impl Cluster {
             reserved: task.spec.resources.reservations,
             generic: generic_of(&task.spec, Some(&task.named_resources)),
             ports: host_ports(task).collect(),
-            wanted: task.desired <= TaskState::Running,
+            wanted: task.desired <= TaskState::Running && task.one_off.is_none(),
         }
     }
 

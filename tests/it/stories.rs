@@ -20,6 +20,16 @@ fn root_a_secret_as_a_variable_reaches_every_process_and_no_disk() {
 }
 
 #[test]
+fn root_a_one_off_task_has_its_services_settings_a_terminal_and_no_traffic() {
+    with_cluster(1, 1, async |test| tell(test, "one_offs streams traffic", &[]).await);
+}
+
+#[test]
+fn root_a_one_off_task_is_no_second_writer_and_ends_with_its_client() {
+    with_cluster(1, 1, async |test| tell(test, "one_offs volumes ends", &[]).await);
+}
+
+#[test]
 fn root_routes_are_declared_in_each_way_and_refused_with_the_way_out() {
     with_cluster(1, 0, async |test| tell(test, "routes", &[]).await);
 }

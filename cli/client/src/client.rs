@@ -292,7 +292,8 @@ impl Call {
     pub(crate) async fn json_lines<T: DeserializeOwned>(
         self,
     ) -> Result<BoxStream<'static, Result<T>>> {
-        let lines = FramedRead::new(StreamReader::new(self.chunks().await?), LinesCodec::new());
+        let codec = LinesCodec::new_with_max_length(self.client.answer_bytes_max());
+        let lines = FramedRead::new(StreamReader::new(self.chunks().await?), codec);
         Ok(lines.map(|line| decode(line.map_err(protocol)?.as_bytes())).boxed())
     }
 

@@ -60,6 +60,8 @@ impl Context {
             ControlRequest::RemoveService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListTasks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetTask(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::CreateOneOff(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveOneOff(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ExplainService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListVolumes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveVolume(it) => it.handle(call).await?.into_frames(),

@@ -1,25 +1,30 @@
 //! Tasks.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
+use crate::rules::{Failure, one_off};
+use crate::store::State;
 use shoal_model::Task;
-use shoal_model::control::request::{GetTask, ListRepairedTasks, ListTasks};
+use shoal_model::control::request::{
+    CreateOneOff, GetTask, ListRepairedTasks, ListTasks, RemoveOneOff,
+};
 use std::sync::Arc;
 
 impl Handler for ListTasks {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Task>, Failure> {
-        let Self { service_id, node_id } = self;
+        let Self { service_id, node_id, with_one_offs } = self;
         let Call { state, .. } = call;
         let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = match (service_id, node_id) {
             (Some(service), node) => Box::new(
                 state
                     .tasks_by_service(service)
+                    .chain(state.one_offs_of(service))
                     .filter(move |task| node.is_none() || task.node_id == node),
             ),
             (None, Some(node)) => Box::new(state.tasks_by_node(node)),
             (None, None) => Box::new(state.tasks()),
         };
-        Ok(tasks.map(|task| Task::clone(task)).collect())
+        let listed = tasks.filter(|task| with_one_offs || task.one_off.is_none());
+        Ok(listed.map(|task| Task::clone(task)).collect())
     }
 }
 
@@ -36,5 +41,26 @@ impl Handler for GetTask {
         let Call { state, .. } = call;
         let task = state.task(id).ok_or_else(|| Failure::not_found("task", id))?;
         Ok(Task::clone(task))
+    }
+}
+
+impl Handler for CreateOneOff {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let context = call.context;
+        let decide = |state: &State| {
+            Ok((one_off::creation(state, &self, context.clock.now(), &*context.ids)?, ()))
+        };
+        context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for RemoveOneOff {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self(id) = self;
+        let decide = |state: &State| match state.task(id) {
+            Some(task) if task.one_off.is_none() => Err(Failure::not_found("one-off task", id)),
+            task => Ok((Vec::from_iter(task.and_then(|task| one_off::end(task))), ())),
+        };
+        call.context.propose_decided(call.state, decide).await
     }
 }

@@ -386,7 +386,7 @@ async fn long_lists_come_in_pages() {
     let world = World::new();
     world.create(spec("web")).await.unwrap();
     world.make_tasks(PAGE_ITEMS_MAX as u128 + 1);
-    let request = ListTasks { service_id: Some(ID), node_id: None };
+    let request = ListTasks { service_id: Some(ID), node_id: None, with_one_offs: false };
     let answer = world.api.answer(NodeId::from_bits(1), request.into()).await.unwrap();
     let frames = answer.collect().await.unwrap();
     let sizes: Vec<_> = frames

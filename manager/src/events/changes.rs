@@ -53,7 +53,9 @@ fn of_task(old: Option<&Task>, task: &Task, time: Timestamp) -> Option<Event> {
     let exit =
         status.exits.last().filter(|exit| was.and_then(|was| was.exits.last()) != Some(exit));
     let is_unwanted = |task: &Task| task.desired >= TaskState::Shutdown;
-    let action = if is_new_state && status.state.is_terminal() {
+    let action = if old.is_none() && task.one_off.is_some() {
+        "run"
+    } else if is_new_state && status.state.is_terminal() {
         status.state.as_str()
     } else if exit.is_some_and(|exit| exit.is_crash()) {
         "crashed"

@@ -13,6 +13,7 @@
 //! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and failover.
 //! * `conditions` stores what is wrong.
 //! * `slowdown` slows the heartbeats of a large cluster down.
+//! * `one_offs` clears away the tasks of `svc run` that have ended or were never started.
 //! * [`reaper`] deletes objects that are no longer needed.
 //! * `volume_stream` sends nodes their orders about volumes when those change.
 //!
@@ -24,6 +25,7 @@ mod conditions;
 pub mod deployer;
 pub mod enforcer;
 pub(crate) mod forecast;
+mod one_offs;
 pub mod orchestrator;
 pub mod reaper;
 pub(crate) mod rebalancer;
@@ -51,6 +53,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
+    loops.spawn(runner::run(context.clone(), one_offs::OneOffLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());

@@ -41,7 +41,7 @@ pub struct Reaper {
 pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
     let mut actions = Vec::new();
     let mut history: BTreeMap<(u64, Option<NodeId>), Vec<&Arc<Task>>> = BTreeMap::new();
-    let mut left = 0usize;
+    let mut left = state.one_offs_of(service.id).count();
     for task in state.tasks_by_service(service.id) {
         let unwanted = service.pending_delete || task.desired == TaskState::Remove;
         // An unwanted task that never got a node has no history worth keeping.

@@ -56,7 +56,7 @@ pub fn cluster_of(state: &State) -> Cluster {
 /// What the scheduler needs to know of a task that waits for a node.
 pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
     let mut request = TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) };
-    if let Some(service) = state.service(task.service_id) {
+    if let Some(service) = state.service(task.service_id).filter(|_| task.one_off.is_none()) {
         request.relations = state.relations(service);
         let last = request.last_node.and_then(|id| state.node(id));
         request.is_followed = last.is_some_and(|node| is_followed(state, service, task, node));
@@ -121,7 +121,7 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
         }
         match endpoints(state, &mut addresses, task, node_id) {
             Ok(endpoints) => {
-                writers.extend(task.spec.written_volumes().next().map(|_| (&**task, node_id)));
+                writers.extend(task.spec.writes_data().then_some((&**task, node_id)));
                 assigned.push(assign(state, task, node_id, endpoints, ids));
             }
             Err(err) => {

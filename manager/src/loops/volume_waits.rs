@@ -33,8 +33,9 @@ impl<'a> RemovedWriters<'a> {
         let timeout = state
             .cluster()
             .map_or(fence::TIMEOUT_DEFAULT, |cluster| cluster.longest_fence_timeout(now));
-        let stopping =
-            state.services_removed().flat_map(|service| state.tasks_by_service(service.id));
+        let stopping = state.services_removed().flat_map(|service| {
+            state.tasks_by_service(service.id).chain(state.one_offs_of(service.id))
+        });
         let mut found = Self { open: BTreeMap::new(), fence_left: None };
         for task in stopping.filter(|task| holds_node(task)) {
             let Some(node_id) = task.node_id else { continue };
@@ -130,6 +131,9 @@ pub(super) fn beside_one_writer(
     node_id: NodeId,
 ) -> Option<Refusal> {
     let (name, rival) = state.rival_writer(task, node_id, placed)?;
+    if task.one_off.is_some() || rival.one_off.is_some() {
+        return Some(beside_one_off(task, name, rival));
+    }
     Some(refusal(
         format!("volume `{name}` may have only one writer, and that is `{}`", rival.name()),
         format!(
@@ -137,6 +141,34 @@ pub(super) fn beside_one_writer(
              `shoal volume update --one-writer=false {name}`"
         ),
     ))
+}
+
+/// `name` is that of a volume, or a path of the host. One of the two tasks is a one-off task.
+fn beside_one_off(task: &Task, name: &str, rival: &Task) -> Refusal {
+    let kind = if name.starts_with('/') { "the path" } else { "volume" };
+    let service = &rival.service_name;
+    let reason = format!(
+        "`{}` is writing {kind} `{name}`, and a second writer could destroy its data",
+        rival.name()
+    );
+    let fix = match (task.one_off, rival.one_off) {
+        (None, _) => "wait until that `shoal svc run` has ended, or end it".to_owned(),
+        (Some(_), Some(_)) => {
+            "wait until that `shoal svc run` has ended, or add `--volumes read-only` or `--volumes none`".to_owned()
+        }
+        (Some(one_off), None) => {
+            let sharing = if one_off.shares_volumes {
+                "It is set to have one writer, so it can't be shared"
+            } else {
+                "Files such as uploads can have several writers: add `--volumes shared`"
+            };
+            format!(
+                "add `--volumes read-only` or `--volumes none`, use `shoal svc exec {service}`, or scale `{service}` \
+                 to 0 first. {sharing}"
+            )
+        }
+    };
+    refusal(reason, fix)
 }
 
 fn kept_closed(state: &State, volume: &Volume) -> Refusal {

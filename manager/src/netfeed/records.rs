@@ -164,7 +164,8 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
     Some(NetEndpoint {
         id: EndpointId::Task(task.id),
         node_id,
-        service: Some((task.service_id, task.slot)),
+        // `SLOT.SERVICE` must not lead to a one-off task.
+        service: Some((task.service_id, if task.one_off.is_some() { 0 } else { task.slot })),
         name: task.name(),
         endpoints: task.endpoints.clone(),
         in_rotation: is_stable && in_rotation(state, task),

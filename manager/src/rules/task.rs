@@ -12,6 +12,7 @@ pub(crate) fn serves(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.status.state == TaskState::Running
         && task.status.ready
+        && task.one_off.is_none()
         && node.is_none_or(|node| node.status.state != NodeState::Down)
 }
 
@@ -25,6 +26,7 @@ pub(crate) fn served_at_last_report(task: &Task) -> bool {
     task.desired == TaskState::Running
         && task.status.state == TaskState::Running
         && task.status.ready
+        && task.one_off.is_none()
 }
 
 /// Whether the node is gone, or has been silent long enough that its tasks are replaced.

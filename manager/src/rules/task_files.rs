@@ -42,7 +42,8 @@ pub(crate) fn of_tasks<'a>(
     for task in tasks.filter(|task| !task.spec.container.secrets.is_empty() && is_live(task)) {
         let mut secrets =
             task.spec.container.secrets.iter().filter_map(|secret| state.secret(secret.id));
-        let alone = secrets.any(|secret| secret.spec.templated).then_some(task.id);
+        let has_own_files = task.one_off.is_some() || secrets.any(|secret| secret.spec.templated);
+        let alone = has_own_files.then_some(task.id);
         let group = groups.entry((task.service_id, task.spec_version, alone));
         let spent = templated_bytes.entry(task.service_id).or_default();
         group.or_insert_with(|| (Vec::new(), of_task(state, task, spent))).0.push(task.id);

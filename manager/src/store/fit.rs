@@ -103,7 +103,7 @@ pub(crate) fn check_affinities(
     node: &Node,
     without: Option<&Task>,
 ) -> Result<(), Misfit> {
-    if !state.has_affinities() || task.slot == 0 {
+    if !state.has_affinities() || task.slot == 0 || task.one_off.is_some() {
         return Ok(());
     }
     let slot = slot_of(task);
@@ -331,5 +331,5 @@ fn holders<'a>(
 }
 
 fn stays(task: &Task) -> bool {
-    holds_node(task) && task.desired <= TaskState::Running
+    holds_node(task) && task.desired <= TaskState::Running && task.one_off.is_none()
 }

@@ -60,7 +60,9 @@ fn saturate(value: i128) -> i64 {
 /// All indexes but those of names. Equal to [`Indexes::default`] fed with every object, which an invariant checks.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Indexes {
+    /// All tasks but the one-off ones, so that nothing takes those for replicas.
     pub(super) tasks_by_slot: OrdSet<(ServiceId, u64, TaskId)>,
+    pub(super) one_offs: OrdSet<(ServiceId, TaskId)>,
     pub(super) tasks_by_node: OrdSet<(NodeId, TaskId)>,
     pub(super) tasks_unassigned: OrdSet<TaskId>,
     pub(super) tasks_removable: OrdSet<TaskId>,

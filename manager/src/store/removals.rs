@@ -27,7 +27,10 @@ impl Subject {
     pub(crate) fn of(entity: &Entity) -> Option<Self> {
         let (kind, service_id) = match entity {
             Entity::Service(service) => (WatchKind::Service, Some(service.id)),
-            Entity::Task(task) => (WatchKind::Task, Some(task.service_id)),
+            // Watchers count the tasks of a service as its replicas.
+            Entity::Task(task) if task.one_off.is_none() => {
+                (WatchKind::Task, Some(task.service_id))
+            }
             Entity::Node(_) => (WatchKind::Node, None),
             Entity::Network(_) => (WatchKind::Network, None),
             Entity::Volume(_) => (WatchKind::Volume, None),

@@ -238,7 +238,18 @@ impl State {
         self.tables.services.by_name(Name::in_cluster(name))
     }
 
-    /// The tasks of a service, by slot and id.
+    /// All one-off tasks.
+    pub(crate) fn one_offs(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.indexes.one_offs.iter().filter_map(|(_, task)| self.task(*task))
+    }
+
+    /// The one-off tasks of a service.
+    pub(crate) fn one_offs_of(&self, id: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
+        let found = self.indexes.one_offs.range((id, TaskId::MIN)..=(id, TaskId::MAX));
+        found.filter_map(|(_, task)| self.task(*task))
+    }
+
+    /// The tasks of a service, by slot and id. Its one-off tasks are not among them.
     pub fn tasks_by_service(&self, id: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.indexes
             .tasks_by_slot
@@ -264,13 +275,15 @@ impl State {
             .filter_map(|(_, task)| self.task(*task))
     }
 
-    /// The other tasks of the same slot, or of the same global service and node.
+    /// The other tasks of the same slot, or of the same global service and node. A one-off task is beside none.
     pub(crate) fn tasks_beside<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Task> {
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
         let in_slot = (task.slot != 0).then(|| self.tasks_by_slot(slot));
         let on_node = task.node_id.filter(|_| task.slot == 0).map(|id| self.tasks_by_node(id));
         let all = in_slot.into_iter().flatten().chain(on_node.into_iter().flatten());
-        all.map(|it| &**it).filter(|it| it.service_id == task.service_id && it.id != task.id)
+        let replicas =
+            all.map(|it| &**it).filter(|it| it.one_off.is_none() && task.one_off.is_none());
+        replicas.filter(|it| it.service_id == task.service_id && it.id != task.id)
     }
 
     /// The tasks that the scheduler has to place.

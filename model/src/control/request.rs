@@ -153,6 +153,9 @@ requests! {
         service_id: Option<ServiceId>,
         /// Only on this node.
         node_id: Option<NodeId>,
+        /// Whether [one-off tasks](crate::one_off) are listed too.
+        #[serde(default, with = "Added::<9, 322>")]
+        with_one_offs: bool,
     } -> Vec<Task>;
     GetTask(TaskId) -> Task;
     /// Why tasks of a service are not where the user wants them.
@@ -475,6 +478,19 @@ requests! {
     } -> Review;
     /// The volumes that must be moved off this node before it is drained, because replicas are bound to them.
     ListHeldVolumes(NodeId) -> Vec<Volume>;
+    /// Makes a [one-off task](crate::one_off) of a service.
+    CreateOneOff {
+        /// The caller chooses the id, so that a repeated request makes one task.
+        id: TaskId,
+        service_id: ServiceId,
+        /// The replica whose volumes and placeholders it gets. `None`: the first.
+        slot: Option<u64>,
+        /// `None`: the leader chooses.
+        node_id: Option<NodeId>,
+        spec: Box<crate::one_off::OneOffSpec>,
+    } -> ();
+    /// Stops a one-off task, and forgets it. One that is gone already is no error.
+    RemoveOneOff(TaskId) -> ();
 }
 
 impl ControlRequest {

@@ -14,7 +14,7 @@ use shoal_engine::info::{HealthStatus, MountPointKind};
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,
     ErrorKind, EventFilter, Fencing, HostConfig, ListFilter, LogConfig, Owner, PortBinding,
-    RemoveOptions, ResourceLimits, WaitCondition,
+    RemoveOptions, ResourceLimits, TerminalSize, WaitCondition,
 };
 use shoal_image::{Progress, RegistryAuth};
 use shoal_model::cluster::Redacted;
@@ -309,6 +309,15 @@ impl TaskRuntime for EngineRuntime {
     }
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
+        if let Some(info) = self.inspect(id).await?.filter(|info| info.config.ends_with_client) {
+            // Its client starts it once it is attached, so that no output is lost and no command runs twice.
+            return match info.state.status {
+                ContainerStatus::Created => {
+                    Err(RuntimeError::Withheld { reason: "waiting for its client".to_owned() })
+                }
+                _ => Ok(running(&info)),
+            };
+        }
         // A task may wait long for its volume, and a start that fails costs a shim and a write.
         self.engine.check_volume_gates(&id.to_string()).await.map_err(error)?;
         match self.engine.start_container(&id.to_string()).await {
@@ -569,6 +578,8 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
         user: spec.user.clone(),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
+        stdin_once: task.one_off.is_some(),
+        ends_with_client: task.one_off.is_some(),
         env: spec.env.clone(),
         cmd: listed(&spec.args),
         entrypoint: listed(&spec.command),
@@ -643,6 +654,10 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
         ulimits: spec.ulimits.clone(),
         group_add: spec.groups.clone(),
         init: spec.init,
+        console_size: task
+            .one_off
+            .and_then(|one_off| one_off.terminal_size)
+            .map(|(height, width)| TerminalSize { height, width }),
         isolation: "default".to_owned(),
         log: log.map_or_else(LogConfig::default, |log| LogConfig {
             driver: log.name.clone(),

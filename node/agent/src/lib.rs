@@ -26,6 +26,7 @@
 //!   assignments has arrived, and not while it is in doubt which task has the right to the container's volume
 //!   (docs/explanations/volumes.md).
 //! * A status is sent again until the leader acknowledges it, and the observed state of a task never moves backwards.
+//! * The agent never starts the container of a one-off task. Only its client does, so its command runs at most once.
 //! * A probe connects only from inside its container's network namespace. If the node itself is in trouble, that never
 //!   counts as a failure of the program.
 //! * The agent trusts only digests that come from a manager or a registry. The exception is the names that workers may

@@ -30,7 +30,8 @@ impl LocalNetworks {
         }
         for wanted in &task.spec.local_networks {
             make(engine, wanted).await?;
-            let names = wanted.aliases.iter().chain([&task.service_name]);
+            let service_name = task.one_off.is_none().then_some(&task.service_name);
+            let names = wanted.aliases.iter().chain(service_name);
             config.networks.push(NetworkRequest {
                 aliases: names.cloned().collect(),
                 driver_options: wanted.options.clone(),

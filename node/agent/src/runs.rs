@@ -3,7 +3,7 @@
 use crate::repair::End;
 use crate::runtime::Exit;
 use shoal_model::task::ExitCause;
-use shoal_model::{TaskStatus, Timestamp};
+use shoal_model::{Task, TaskStatus, Timestamp};
 use tokio::time::Instant;
 
 pub(crate) fn cause(exit: &Exit, end: &End) -> ExitCause {
@@ -33,4 +33,9 @@ pub(crate) fn describe(exit: &Exit) -> String {
 pub(crate) fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
     let now_here = Instant::now();
     status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
+}
+
+/// The status that a task starts with here.
+pub(crate) fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
+    TaskStatus { at: now, refusals: Vec::new(), ..task.status.clone() }
 }

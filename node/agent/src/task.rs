@@ -449,6 +449,10 @@ impl Driver {
         let Some(id) = self.held.as_ref().map(|held| held.id) else {
             return Ok(());
         };
+        if task.one_off.is_some() {
+            // Its client needs the container's id to start it.
+            self.status.container = Some(Running::unchecked(0).status(id));
+        }
         let permit = self.shared.starts.acquire().await;
         if task.on_partition == OnPartition::Stop {
             // Making the container, and the wait for this permit, may have outlived the deadline that it was made with.
@@ -791,9 +795,4 @@ impl Driver {
             Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
         self.ended(task, exit);
     }
-}
-
-/// The status that a task starts with here.
-pub(crate) fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
-    TaskStatus { at: now, refusals: Vec::new(), ..task.status.clone() }
 }

@@ -2,9 +2,10 @@
 
 use crate::disk::{AgentDisk, AgentRecord, TaskRecord, keeps_configs};
 use crate::managers::{Known, Managers};
+use crate::runs::first_status;
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::standstill;
-use crate::task::{Assignment, Driver, Shared, first_status};
+use crate::task::{Assignment, Driver, Shared};
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::cluster::Redacted;

@@ -159,13 +159,13 @@ pub(crate) async fn services(api: &Api) -> ApiResult<Vec<ServiceView>> {
     ask(api, ListServices).await
 }
 
-/// Tasks of a service, of a node, or all.
+/// Tasks of a service, of a node, or all. One-off tasks are left out.
 pub(crate) async fn tasks(
     api: &Api,
     service_id: Option<ServiceId>,
     node_id: Option<NodeId>,
 ) -> ApiResult<Vec<Task>> {
-    let request = ListTasks { service_id, node_id };
+    let request = ListTasks { service_id, node_id, with_one_offs: false };
     ask(api, request).await
 }
 

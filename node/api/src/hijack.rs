@@ -203,7 +203,12 @@ impl Session {
         let is_exec = output.is_of_exec();
         let detached = async {
             if let Some(stdin) = stdin {
-                feed(&mut reader, stdin, keys).await;
+                let socket = reader.as_ref().as_fd().try_clone_to_owned()?;
+                tokio::select! {
+                    () = feed(&mut reader, stdin, keys) => {}
+                    // A program that takes no input would keep the session of a client that is gone.
+                    lingered = linger_after_hangup(socket), if !is_exec => return lingered,
+                }
             }
             *stdin = None;
             if !keys.are_typed() {
@@ -232,6 +237,13 @@ impl Session {
             result = detached => result,
         }
     }
+}
+
+/// Returns a while after the client has hung up, so that a program can still take the input that it has left.
+async fn linger_after_hangup(socket: std::os::fd::OwnedFd) -> std::io::Result<()> {
+    crate::hangup::gone(socket.into())?.await?;
+    tokio::time::sleep(LINGER_MAX).await;
+    Ok(())
 }
 
 /// Waits until the client has read the response headers. Docker's Python SDK reads them through a buffer and then

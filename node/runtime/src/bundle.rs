@@ -51,6 +51,9 @@ pub struct ShimSpec {
     /// Variables that the shim adds to those of `config.json`, so that their values are never in the bundle.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_env: Vec<SecretVariable>,
+    /// If set, the container is stopped as soon as no client is attached to it, and killed this many seconds later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unattended_grace_s: Option<u64>,
 }
 
 impl ShimSpec {
@@ -68,6 +71,7 @@ impl ShimSpec {
             remap: None,
             volatile: false,
             secret_env: Vec::new(),
+            unattended_grace_s: None,
         }
     }
 }

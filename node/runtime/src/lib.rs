@@ -24,7 +24,7 @@
 //! * All essential state of a container is in its bundle, so the daemon and the shim can each be killed at any time.
 //! * A container never outlives its shim.
 //! * The value of a [`SecretVariable`] is in no file of the bundle.
-//! * The fencing deadline holds even while the daemon is dead or stopped.
+//! * The fencing deadline holds even while the daemon is dead or stopped. So does the end of a container with its client.
 //! * The process of an exec gets the same seccomp filter, capabilities, namespaces and cgroup as its container.
 //! * The shim's protocol is frozen, because shims outlive upgrades (docs/explanations/shim-and-netd.md). A daemon never
 //!   kills a shim just because it can't understand it.

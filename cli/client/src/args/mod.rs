@@ -18,6 +18,7 @@ pub(crate) mod groups;
 pub(crate) mod image;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod one_off;
 mod output;
 pub(crate) mod playground;
 pub(crate) mod resources;

@@ -63,6 +63,8 @@ pub(crate) enum ServiceCommand {
     Logs(LogsArgs),
     /// Run a command in a task, on whichever node it is
     Exec(Box<OfTask<super::container::ExecArgs>>),
+    /// Run a command in a new task with the service's image, settings, secrets and networks
+    Run(Box<super::one_off::OneOffArgs>),
     /// Copy files between a task and this machine
     Cp(OfTask<super::container::CpArgs>),
     /// Forward TCP ports of this machine to a task

@@ -24,6 +24,7 @@ pub(crate) mod net;
 pub(crate) mod network;
 pub(crate) mod node;
 mod node_disk;
+mod one_off;
 mod pin;
 mod placement;
 mod plan;

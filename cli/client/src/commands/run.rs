@@ -37,7 +37,12 @@ pub(crate) async fn create(client: &Client, args: CreateArgs) -> Result<()> {
 }
 
 pub(crate) async fn run(client: &Client, args: RunArgs) -> Result<()> {
-    match run_container(client, &args).await {
+    with_failure_code(run_container(client, &args).await)
+}
+
+/// Prints an error of our own, and gives it an exit code that tells it from those of most programs.
+pub(super) fn with_failure_code(outcome: Result<()>) -> Result<()> {
+    match outcome {
         Err(error @ CliError::Exit(_)) => Err(error),
         Err(error) => {
             if let Some(text) = error.text() {
@@ -85,7 +90,7 @@ async fn run_container(client: &Client, args: &RunArgs) -> Result<()> {
     ended(attached(client, &id, &session).await?.unwrap_or(0))
 }
 
-fn require_terminal(needed: bool) -> Result<()> {
+pub(super) fn require_terminal(needed: bool) -> Result<()> {
     if needed && !std::io::stdin().is_terminal() {
         return Err(CliError::refused("the input device is not a TTY"));
     }
@@ -97,7 +102,7 @@ fn detach_keys(given: Option<&str>) -> Option<String> {
 }
 
 /// A container's exit code is ours.
-fn ended(code: i64) -> Result<()> {
+pub(super) fn ended(code: i64) -> Result<()> {
     match code {
         0 => Ok(()),
         code => Err(CliError::Exit(u8::try_from(code).unwrap_or(u8::MAX))),
@@ -138,6 +143,24 @@ pub(crate) async fn attach(client: &Client, args: AttachArgs) -> Result<()> {
     };
     let id = &info.id;
     ended(attached(client, id, &session).await?.ok_or(CliError::refused("read escape sequence"))?)
+}
+
+/// Starts a container that ends with its client, and returns its exit code.
+pub(super) async fn start_attached(
+    client: &Client,
+    id: &str,
+    stdin: bool,
+    tty: bool,
+) -> Result<i64> {
+    let session = Session {
+        attach: Attach { stdin, stdout: true, stderr: true },
+        tty,
+        detach_keys: None,
+        sig_proxy: true,
+        remove: false,
+        start: true,
+    };
+    Ok(attached(client, id, &session).await?.unwrap_or(0))
 }
 
 /// How we are connected to a container.

@@ -69,6 +69,7 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             until_interrupted(super::service_logs::of_service(client, args)).await
         }
         ServiceCommand::Exec(task) => super::reach::exec(client, task.args).await,
+        ServiceCommand::Run(args) => super::one_off::run(client, &args).await,
         ServiceCommand::Cp(task) => super::reach::cp(client, task.args).await,
         ServiceCommand::PortForward(args) => {
             until_interrupted(super::reach::port_forward(client, args)).await

@@ -11,6 +11,7 @@ use shoal_model::Timestamp;
 use shoal_wire::docker::node::Node;
 use shoal_wire::docker::service::PortConfig;
 use shoal_wire::docker::task::Task;
+use shoal_wire::v1::one_off::WITH_ONE_OFFS;
 use std::collections::{BTreeMap, HashMap};
 use std::time::SystemTime;
 
@@ -31,14 +32,19 @@ const RAW: &str = "id: {{.ID}}\nname: {{.Name}}\nimage: {{.Image}}\nnode: {{.Nod
 /// Characters of an error in a table, as docker's.
 const ERROR_WIDTH: usize = 30;
 
-/// The tasks that fit the filters.
+/// The tasks that fit the filters, also those of `svc run`.
 pub(crate) async fn fetch(
     client: &Client,
     filters: &HashMap<String, Vec<String>>,
 ) -> Result<Vec<Task>> {
     let filters =
         serde_json::to_string(filters).map_err(|err| CliError::Protocol(err.to_string()))?;
-    client.get(&["tasks"]).query(&[("filters", filters)]).json().await
+    client
+        .get(&["tasks"])
+        .query(&[("filters", filters)])
+        .query(&[(WITH_ONE_OFFS, true)])
+        .json()
+        .await
 }
 
 /// Names of nodes by id.

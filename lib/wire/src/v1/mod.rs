@@ -18,6 +18,7 @@ pub mod image;
 pub mod limit;
 pub mod log;
 pub mod mesh;
+pub mod one_off;
 pub mod placement;
 pub mod plan;
 pub mod progress;

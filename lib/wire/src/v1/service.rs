@@ -39,7 +39,7 @@ pub const CHOOSE_TASK: Endpoint<ChosenTask> = Endpoint::new(
 pub const TUNNEL: Endpoint<(), TunnelQuery> = Endpoint::new(
     Method::Post,
     "/tasks/{name}/tunnel",
-    "Turns the connection into a tunnel to a task's port, or to its execs and files.",
+    "Turns the connection into a tunnel to a task's port, or to its execs and files. A one-off task can be attached to and started there.",
 )
 .status(101)
 .headers(&[("Upgrade", "Must be `tcp`.")]);

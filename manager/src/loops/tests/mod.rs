@@ -9,6 +9,7 @@ mod deadlines;
 mod full_disks;
 mod jobs;
 mod networks;
+mod one_offs;
 mod outages;
 mod oversized;
 mod placement;

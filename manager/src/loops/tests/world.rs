@@ -395,7 +395,8 @@ impl World {
             assert!(count <= task.spec.placement.max_replicas_per_node, "{}", self.show());
         }
         let mut writers = BTreeSet::new();
-        for task in self.running().filter(|task| task.slot != 0 && !task.volumes.is_empty()) {
+        let replicas = self.running().filter(|task| task.slot != 0 && task.one_off.is_none());
+        for task in replicas.filter(|task| !task.volumes.is_empty()) {
             assert!(writers.insert((task.service_id, task.slot)), "two writers: {}", self.show());
         }
         for (slot, tasks) in running {

@@ -114,6 +114,7 @@ impl<'a> TaskFactory<'a> {
             named_resources: Vec::new(),
             advanced_at: None,
             routed: !service.spec.routes.is_empty(),
+            one_off: None,
         }
     }
 }

@@ -21,7 +21,7 @@ const OOM_SCORE_ADJ: RangeInclusive<i64> = -1000..=1000;
 /// Shortest time between two health probes, in nanoseconds: 1 ms.
 const PROBE_NS_MIN: u64 = 1_000_000;
 
-pub(super) fn container(service: &ServiceSpec) -> Result<(), Invalid> {
+pub(crate) fn container(service: &ServiceSpec) -> Result<(), Invalid> {
     // Expanded placeholders are validated like literal values.
     match template::example(service) {
         Ok(None) => checked(&service.task.container),

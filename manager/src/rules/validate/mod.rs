@@ -20,6 +20,7 @@ mod volume;
 
 pub(crate) use alert::{receiver, silence};
 pub use cluster::cluster;
+pub(crate) use container::container;
 pub use names::{image_reference, network_name, service_name, volume_name};
 pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};
 pub use node::node;

@@ -122,7 +122,8 @@ pub(crate) fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&
     ids.into_iter().filter_map(|id| state.volume(id)).find_map(|volume| {
         mount_name(&service.spec, volume)
             .filter(|name| !expects_many_writers(&service.spec, name))?;
-        let writing = state.volume_tasks(volume.id).filter(|task| task.spec.writes(&volume.name));
+        let replicas = state.volume_tasks(volume.id).filter(|task| task.one_off.is_none());
+        let writing = replicas.filter(|task| task.spec.writes(&volume.name));
         let mut others = writing.filter_map(|task| state.service(task.service_id));
         let age = |service: &Service| (service.meta.created_at, service.id);
         let older = others.find(|other| !other.pending_delete && age(other) < age(service))?;

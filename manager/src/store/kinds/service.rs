@@ -96,7 +96,8 @@ impl Rules for Service {
     }
 
     fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
-        state.tasks_by_service(self.id).next().map(|_| "the service still has tasks")
+        let mut tasks = state.tasks_by_service(self.id).chain(state.one_offs_of(self.id));
+        tasks.next().map(|_| "the service still has tasks")
     }
 
     /// Unbinds the volumes of its slots.

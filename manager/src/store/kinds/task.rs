@@ -19,7 +19,11 @@ use std::sync::Arc;
 
 impl Indexed for Task {
     fn add_to(&self, indexes: &mut Indexes) {
-        indexes.tasks_by_slot.insert((self.service_id, self.slot, self.id));
+        if self.one_off.is_some() {
+            indexes.one_offs.insert((self.service_id, self.id));
+        } else {
+            indexes.tasks_by_slot.insert((self.service_id, self.slot, self.id));
+        }
         if is_unassigned(self) {
             indexes.tasks_unassigned.insert(self.id);
         }
@@ -42,6 +46,7 @@ impl Indexed for Task {
 
     fn remove_from(&self, indexes: &mut Indexes) {
         indexes.tasks_by_slot.remove(&(self.service_id, self.slot, self.id));
+        indexes.one_offs.remove(&(self.service_id, self.id));
         indexes.tasks_unassigned.remove(&self.id);
         indexes.tasks_removable.remove(&self.id);
         let Some(node_id) = self.node_id else { return };
@@ -173,6 +178,7 @@ fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
     if (task.service_id, task.slot, task.spec_version)
         != (before.service_id, before.slot, before.spec_version)
         || task.spec != before.spec
+        || task.one_off != before.one_off
     {
         return Err(invalid(key, "its service, slot and spec can't change"));
     }

@@ -1,4 +1,4 @@
-//! The node's side of `svc exec`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
+//! The node's side of `svc exec`, `svc run`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
 
 use super::listener::Client;
 use crate::caller::{Caller, Permission};
@@ -139,12 +139,16 @@ impl TunnelClients {
     }
 }
 
-/// Refuses a path that does not lead to the execs or files of the task. The path has no version prefix. Only whole ids
-/// are accepted, so the route finds the container that was checked.
+/// Refuses a path that does not lead to the execs or files of the task, or to the streams of a one-off task. The path has
+/// no version prefix. Only whole ids are accepted, so the route finds the container that was checked.
 pub(crate) async fn confine(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
+    let whole = |id: &str| id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id);
     let container_id = match path.split('/').collect::<Vec<_>>()[..] {
-        ["", "containers", id, "exec" | "archive"] => {
-            id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id)
+        ["", "containers", id, "exec" | "archive"] => whole(id),
+        ["", "containers", id, "attach" | "start" | "wait" | "resize" | "kill"] => {
+            let is_one_off =
+                engine.inspect(id).await.is_ok_and(|info| info.config.ends_with_client);
+            whole(id).filter(|_| is_one_off)
         }
         ["", "exec", id, "start" | "resize" | "json"] => {
             Some(engine.exec_inspect(id).await?.container_id)

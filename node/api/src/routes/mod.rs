@@ -25,6 +25,7 @@ mod merged_logs;
 mod networks;
 mod nodes;
 mod observe;
+mod one_offs;
 mod peers;
 mod placement;
 mod reach;
@@ -77,6 +78,7 @@ pub(crate) fn table() -> Vec<Route> {
         networks::routes,
         nodes::routes,
         observe::routes,
+        one_offs::routes,
         placement::routes,
         reach::routes,
         recovery::routes,

@@ -11,9 +11,11 @@ use crate::state::Api;
 use crate::task_list::{self, Row};
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
+use shoal_model::control::request::ListTasks;
 use shoal_model::network::Network;
 use shoal_model::{NetworkId, NodeId, ServiceId, Task, TaskState};
 use shoal_wire::docker::task as wire;
+use shoal_wire::v1::one_off::WITH_ONE_OFFS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Docker's filter takes every task state, even those that are never desired. Its `accepted` is our `ready`.
@@ -70,7 +72,10 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
         Some(ids) if ids.len() == 1 => ids.first().copied(),
         _ => None,
     };
-    let tasks = cluster::tasks(&api, only(&services), None).await?;
+    // Docker's client and proxies such as Traefik would take a one-off task for a replica.
+    let with_one_offs = params.flag(WITH_ONE_OFFS);
+    let request = ListTasks { service_id: only(&services), node_id: None, with_one_offs };
+    let tasks = cluster::ask(&api, request).await?;
     let networks = networks_of(&api, &tasks).await?;
     // Only the progress display of Docker's client sends this filter. It counts the slots and nodes of all rows.
     let has_history = !filters.contains_key("_up-to-date");

@@ -476,6 +476,9 @@ pub struct ContainerConfig {
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
     pub owner: Owner,
+    /// A client starts the container, and it stops when no client is attached. No request of the API can set this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ends_with_client: bool,
 }
 
 /// Size of a terminal in characters.

@@ -385,6 +385,9 @@ async fn write_bundle(
     shim.volatile = record.config.host.auto_remove;
     shim.remap.clone_from(&record.config.host.id_map);
     shim.secret_env.clone_from(&record.config.secret_env);
+    let stop_timeout_s = record.config.stop_timeout_s.and_then(|seconds| seconds.try_into().ok());
+    let grace_s = stop_timeout_s.unwrap_or(env.options.stop_timeout.as_secs());
+    shim.unattended_grace_s = record.config.ends_with_client.then_some(grace_s);
     blocking("bundle", move || {
         shim.log = super::logs::prepare(&env.options, &record, &dir)?;
         let hostname = record.hostname();

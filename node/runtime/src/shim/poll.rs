@@ -100,6 +100,16 @@ impl Deadline {
         self.arm(u64::try_from((kill_at - fence::grace(left)).as_nanos()).ok())
     }
 
+    /// Has the kill come after `grace` at the latest. Returns the stop signal, which is due now.
+    pub(super) fn expire_within(&mut self, grace: Duration) -> Result<Option<i32>, Errno> {
+        let now = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME)?);
+        let latest_ns = u64::try_from(now.saturating_add(grace).as_nanos()).unwrap_or(u64::MAX);
+        let kill_at_ns =
+            self.kill_at_ns.take().map_or(latest_ns, |fence_ns| fence_ns.min(latest_ns));
+        self.arm(Some(kill_at_ns))?;
+        Ok(self.stop_signal)
+    }
+
     /// Call this when the timer has fired. Returns the stop signal if that is due, and `None` if the kill is.
     pub(super) fn advance(&mut self) -> Option<i32> {
         let kill_at_ns = self.kill_at_ns.take();

@@ -235,6 +235,10 @@ impl Shim {
         if self.fenced {
             return Err(refusal(RefusalKind::WrongState, "the fencing deadline has passed"));
         }
+        // The container is stopping, and its kill is due no later than the old deadline.
+        if self.is_abandoned {
+            return Ok(Response::Done);
+        }
         let set = self.deadline.set(boottime_ns);
         set.map_err(|errno| kernel("set the fencing deadline", errno))?;
         Ok(Response::Done)

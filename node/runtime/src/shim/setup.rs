@@ -21,6 +21,7 @@ use std::io;
 use std::os::fd::{AsFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The shim should be the last to go when memory runs out: it is small, and reports what happened.
 const SHIM_OOM_SCORE: &str = "-999";
@@ -221,6 +222,8 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
         signals,
         deadline,
         fenced: false,
+        unattended_grace: shim.unattended_grace_s.map(Duration::from_secs),
+        is_abandoned: false,
         freeze: None,
         waiting_execs: BTreeMap::new(),
         connections: BTreeMap::new(),

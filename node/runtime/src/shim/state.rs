@@ -16,7 +16,7 @@ use shoal_model::Timestamp;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixListener;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Maximum number of concurrent clients; any more are rejected.
 const CONNECTIONS_MAX: usize = 256;
@@ -84,6 +84,10 @@ pub(super) struct Shim {
     pub(super) signals: SignalFd,
     pub(super) deadline: Deadline,
     pub(super) fenced: bool,
+    /// See [`crate::ShimSpec::unattended_grace_s`].
+    pub(super) unattended_grace: Option<Duration>,
+    /// The container has lost the client that it ends with. The deadline now stands for the end of its grace.
+    pub(super) is_abandoned: bool,
     pub(super) freeze: Option<Freeze>,
     /// Execs that wait for the end of the freeze, by their connection.
     pub(super) waiting_execs: BTreeMap<u64, ExecRequest>,
@@ -120,6 +124,7 @@ impl Shim {
             self.advance_freeze();
             self.feed_stdin();
             self.flush();
+            self.stop_if_unattended();
         }
     }
 
@@ -149,7 +154,8 @@ impl Shim {
             let mut flags = PollFlags::empty();
             flags.set(PollFlags::POLLIN, connection.wants_read());
             flags.set(PollFlags::POLLOUT, connection.wants_write());
-            if !flags.is_empty() {
+            // A hang-up is reported without any flag.
+            if !flags.is_empty() || self.ends_with(connection) {
                 watch.add(Source::Connection(*id), connection.fd(), flags);
             }
             stdin_waits |= matches!(connection.role, Role::Attached { stdin: true, .. })
@@ -173,6 +179,11 @@ impl Shim {
             // Writing happens after every round.
             Source::Stdin => {}
             Source::Connection(id) => {
+                let is_client = self.connections.get(&id).is_some_and(|own| self.ends_with(own));
+                // Input that the program has not taken must not keep it alive.
+                if is_client && events.contains(PollFlags::POLLHUP) {
+                    return self.drop_connection(id);
+                }
                 if events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
                     self.serve(id);
                 }
@@ -454,7 +465,7 @@ impl Shim {
         if self.exit.is_some() {
             return;
         }
-        self.fenced = true;
+        self.fenced = !self.is_abandoned;
         self.break_freeze("the container was fenced");
         match stop_signal {
             // The kill follows even if this fails.
@@ -462,6 +473,33 @@ impl Shim {
                 container::pidfd_send_signal(self.init_pidfd.as_fd(), signal).ok();
             }
             None => self.kill_everything(),
+        }
+    }
+
+    /// Whether this is a client that the container ends with.
+    fn ends_with(&self, connection: &Connection) -> bool {
+        self.unattended_grace.is_some() && matches!(connection.role, Role::Attached { .. })
+    }
+
+    /// Stops a container that has lost the client which it ends with. The daemon may be the one that has died.
+    fn stop_if_unattended(&mut self) {
+        let Some(grace) = self.unattended_grace else { return };
+        let runs = matches!(self.phase, Phase::Running | Phase::Paused);
+        let is_attended = self.connections.values().any(|connection| self.ends_with(connection));
+        if !runs || is_attended || self.is_abandoned || self.fenced {
+            return;
+        }
+        self.is_abandoned = true;
+        self.break_freeze("the container has lost its client");
+        match self.deadline.expire_within(grace) {
+            Ok(Some(stop_signal)) => {
+                // An interactive shell ignores SIGTERM, but ends when its terminal hangs up.
+                let signal =
+                    if self.streams.terminal.is_some() { libc::SIGHUP } else { stop_signal };
+                // The kill follows even if this fails.
+                container::pidfd_send_signal(self.init_pidfd.as_fd(), signal).ok();
+            }
+            Ok(None) | Err(_) => self.kill_everything(),
         }
     }
 

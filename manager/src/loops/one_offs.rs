@@ -1,0 +1,35 @@
+//! The loop that clears one-off tasks away. The decision is [`clean_up`].
+
+use super::silence::Silence;
+use crate::rules::one_off::clean_up;
+use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
+use crate::store::{Change, Entity, State};
+
+/// Each pass looks at all one-off tasks, because there are few.
+#[derive(Debug, Default)]
+pub(super) struct OneOffLoop {
+    silence: Silence,
+}
+
+impl Reconciler for OneOffLoop {
+    const NAME: &'static str = "one-off tasks";
+
+    fn ignores(&self, change: &Change, state: &State) -> bool {
+        match change.newest() {
+            Some(Entity::Task(task)) => task.one_off.is_none(),
+            Some(Entity::Service(service)) => state.one_offs_of(service.id).next().is_none(),
+            // The silence of a node ends also while it has no such task.
+            Some(Entity::Node(_)) => false,
+            _ => true,
+        }
+    }
+
+    fn reset(&mut self, _: &State) {}
+
+    fn note(&mut self, _: &Change, _: &State) {}
+
+    fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
+        clean_up(state, now.wall, &self.silence.watch(state, now.elapsed))
+    }
+}
