@@ -6,6 +6,7 @@
 //!
 //! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
+//! * `rollback` says which secrets and guards an automatic rollback keeps.
 //! * `deployment` has the steps of a stack's deployment, and their order.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
@@ -32,6 +33,7 @@ pub(crate) mod one_off;
 pub mod orchestrator;
 mod pass;
 pub(crate) mod progress;
+pub(crate) mod rollback;
 pub(crate) mod secret;
 pub(crate) mod service;
 pub mod task;

@@ -12,7 +12,7 @@ use super::progress::{Progress, Stage, Step};
 use super::restart::{Verdict, judge};
 use crate::rules::allocator::{self, AllocationError};
 use crate::rules::volumes::protection::for_rollback;
-use crate::rules::{Pass, validate};
+use crate::rules::{Pass, rollback, validate};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
@@ -269,7 +269,7 @@ fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreActio
     // A rollback already targets the last spec that is known to work.
     let rolls_back =
         service.rollout().failure_action == FailureAction::Rollback && !status.state.is_rollback();
-    let fallback = service.fallback_spec();
+    let fallback = rollback::fallback(inputs.state, service);
     let missing = fallback.as_ref().and_then(|spec| inputs.state.missing_secret(spec));
     if let Some(used) = missing.filter(|_| rolls_back) {
         let why = format!("{why}, and can't roll back: {} `{}` was removed", used.kind, used.name);

@@ -1,0 +1,233 @@
+//! What an automatic rollback does not take back: the guards of routes, and secrets that were replaced earlier.
+//!
+//! Nobody reviews such a rollback, so it must never open what is closed, or revive a password that may have leaked.
+
+use crate::store::State;
+use shoal_model::history::Rollout;
+use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
+use shoal_model::secret::{SecretKind, SecretRef};
+use shoal_model::traefik::label_key;
+use shoal_model::{Labels, Service, ServiceSpec};
+
+/// The spec that a failed update returns to, if it has one.
+pub(crate) fn fallback(state: &State, service: &Service) -> Option<ServiceSpec> {
+    let number = service.history.last_completed().map_or(0, |version| version.number);
+    Some(target(state, service, service.fallback_spec()?, number))
+}
+
+/// The spec `old`, which was version `number` of the service, as an automatic rollback may restore it.
+pub(crate) fn target(
+    state: &State,
+    service: &Service,
+    mut old: ServiceSpec,
+    number: u64,
+) -> ServiceSpec {
+    // The tasks beside a canary have never stopped, and nothing may replace them.
+    if service.canary().is_none() {
+        let before = spec_before_update(service, number);
+        for used in &mut old.task.container.secrets {
+            if let Some(replacement) = before.and_then(|spec| counterpart(spec, used)) {
+                adopt(used, replacement);
+            }
+            used.revision = available_revision(state, service, used);
+        }
+    }
+    with_guards(state, service, old)
+}
+
+/// The spec that the tasks were to have when the present update began, if that is newer than version `number`.
+fn spec_before_update(service: &Service, number: u64) -> Option<&ServiceSpec> {
+    let newer = service.history.earlier.iter().filter(|version| version.number > number);
+    let mut specs =
+        newer.filter(|version| version.rollout != Rollout::Failed).map(|version| &*version.spec);
+    specs.rfind(|spec| spec.task != service.spec.task)
+}
+
+/// The secret that `spec` has in the place of `used`. A config has none, because it belongs to its version.
+pub(crate) fn counterpart<'a>(spec: &'a ServiceSpec, used: &SecretRef) -> Option<&'a SecretRef> {
+    let secrets =
+        spec.task.container.secrets.iter().filter(|other| other.kind == SecretKind::Secret);
+    let mut candidates = secrets.filter(|_| used.kind == SecretKind::Secret);
+    let in_same_place = candidates.clone().find(|other| other.path() == used.path());
+    in_same_place.or_else(|| candidates.find(|other| other.name == used.name))
+}
+
+/// Gives `used` the data of `replacement`. Its place and its owner stay, because the old program expects them.
+pub(crate) fn adopt(used: &mut SecretRef, replacement: &SecretRef) {
+    used.id = replacement.id;
+    used.name.clone_from(&replacement.name);
+    used.revision = replacement.revision;
+}
+
+/// The revision of `used`, or the next one that the store still lets the service have.
+fn available_revision(state: &State, service: &Service, used: &SecretRef) -> u64 {
+    let kept = service.specs().filter_map(|spec| spec.task.revision_of(used.id));
+    let newest = state.secret(used.id).map(|secret| secret.newest.number);
+    kept.chain(newest).filter(|revision| *revision >= used.revision).min().unwrap_or(used.revision)
+}
+
+/// The spec `old`, changed so that every request still meets the guards that the service's routes have today.
+pub(crate) fn with_guards(state: &State, service: &Service, mut old: ServiceSpec) -> ServiceSpec {
+    let present = &service.spec.routes;
+    let is_dropped = |route: &&RouteSpec| old.routes.iter().all(|other| other.key != route.key);
+    let dropped = present.iter().filter(|route| is_guarded(route)).filter(is_dropped);
+    let kept: Vec<_> =
+        dropped.filter_map(|route| still_needed(state, service, &old, route)).collect();
+    for route in &mut old.routes {
+        if let Some(today) = serving(present, &route.key).filter(|today| is_guarded(today)) {
+            keep_guards(route, today);
+        }
+    }
+    if !kept.is_empty() {
+        old.routes.extend(kept);
+        old.routes.sort_by(|a, b| a.key.cmp(&b.key));
+    }
+    if loses_label_guard(state, service, &old) {
+        keep_traefik_labels(&mut old.labels, &service.spec.labels);
+        keep_traefik_labels(&mut old.task.container.labels, &service.spec.task.container.labels);
+    }
+    old
+}
+
+fn is_guarded(route: &RouteSpec) -> bool {
+    let options = &route.options;
+    route.basic_auth.is_some()
+        || options.forward_auth.is_some()
+        || !options.allow.is_empty()
+        || !options.users.is_empty()
+}
+
+/// A guarded route that `old` lacks stays if a wider route would get its requests otherwise.
+fn still_needed(
+    state: &State,
+    service: &Service,
+    old: &ServiceSpec,
+    route: &RouteSpec,
+) -> Option<RouteSpec> {
+    let own = serving(&old.routes, &route.key);
+    let mut others = state.routes().filter(|other| other.service.id != service.id);
+    if own.is_none() && !others.any(|other| covers(&other.spec.key, &route.key)) {
+        return None;
+    }
+    // The old version may not listen on the route's port.
+    let mut ports =
+        own.into_iter().chain(&old.routes).map(|other| other.port).filter(|port| *port != 0);
+    let port = ports.clone().find(|port| *port == route.port).or_else(|| ports.next());
+    Some(RouteSpec { port: port.unwrap_or(route.port), ..route.clone() })
+}
+
+/// The route among `routes` that gets the requests for `key`.
+fn serving<'a>(routes: &'a [RouteSpec], key: &RouteKey) -> Option<&'a RouteSpec> {
+    let covering = routes.iter().filter(|route| covers(&route.key, key));
+    covering.max_by_key(|route| (route.key.host == key.host, route.key.path.as_str().len()))
+}
+
+/// Whether `wide` matches all requests that `narrow` matches.
+fn covers(wide: &RouteKey, narrow: &RouteKey) -> bool {
+    let parent = narrow.host.as_str().split_once('.').map(|(_, parent)| parent);
+    let has_host = wide.host == narrow.host
+        || (wide.host.is_wildcard() && wide.host.as_str().strip_prefix("*.") == parent);
+    let below = narrow.path.as_str().strip_prefix(wide.path.as_str());
+    has_host
+        && (wide.path.is_root()
+            || below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+}
+
+/// Gives `route` each guard of `today`. A guard that only `route` has stays too.
+fn keep_guards(route: &mut RouteSpec, today: &RouteSpec) {
+    let options = &mut route.options;
+    if today.basic_auth.is_some() || !today.options.users.is_empty() {
+        route.basic_auth.clone_from(&today.basic_auth);
+        options.users.clone_from(&today.options.users);
+    }
+    if !today.options.allow.is_empty() {
+        options.allow.clone_from(&today.options.allow);
+    }
+    // The server that is asked may go back too, so the old version's address of it is the better one.
+    if options.forward_auth.is_none() {
+        options.forward_auth.clone_from(&today.options.forward_auth);
+    }
+    if today.options.tls == RouteTls::Required {
+        options.tls = RouteTls::Required;
+    }
+}
+
+/// Whether a route of Traefik's labels, of any service, would lose or change a guard if the service got `old`.
+fn loses_label_guard(state: &State, service: &Service, old: &ServiceSpec) -> bool {
+    let Some(settings) = state.traefik_settings().filter(|_| service.spec.has_traefik_labels())
+    else {
+        return false;
+    };
+    let after = state.translation_with(settings, Some(old));
+    let today = state.translation().routes.values().map(|made| &made.spec);
+    today.filter(|route| is_guarded(route)).any(|route| {
+        let Some(next) = after.routes.get(&route.key).map(|made| &made.spec) else {
+            let mut keys = after.routes.keys().chain(old.routes.iter().map(|own| &own.key));
+            return keys.any(|key| covers(key, &route.key));
+        };
+        let mut guarded = next.clone();
+        keep_guards(&mut guarded, route);
+        !next.is_closed() && guarded != *next
+    })
+}
+
+/// Replaces the labels for Traefik with today's. Routers and middlewares refer to each other, so they stay together.
+/// Only the ports are those of the old version.
+fn keep_traefik_labels(labels: &mut Labels, today: &Labels) {
+    let is_port = |name: &str| name.to_ascii_lowercase().ends_with(".loadbalancer.server.port");
+    labels
+        .retain(|name, _| label_key(name).is_none() || (is_port(name) && today.contains_key(name)));
+    for (name, value) in today.iter().filter(|(name, _)| label_key(name).is_some()) {
+        labels.entry(name.clone()).or_insert_with(|| value.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::{ServiceId, testing};
+
+    #[test]
+    fn no_request_loses_a_guard() {
+        check("a.test:80", "a.test:81+staff", "a.test:80+staff");
+        check("a.test:80+leaked", "a.test:80+staff", "a.test:80+staff");
+        check("a.test:80+staff", "a.test:80", "a.test:80+staff");
+        check("a.test:80", "a.test:81 a.test/admin:81+staff", "a.test:80 a.test/admin:80+staff");
+        check("*.a.test:80", "x.a.test:80+staff", "*.a.test:80 x.a.test:80+staff");
+        check(
+            "a.test:80 a.test/admin:80",
+            "a.test:80+staff",
+            "a.test:80+staff a.test/admin:80+staff",
+        );
+    }
+
+    #[test]
+    fn routes_that_guard_nothing_of_the_old_version_go_back() {
+        check("a.test:80", "a.test:80 b.test:80+staff", "a.test:80");
+        check("a.test/ad:80", "a.test/admin:80+staff", "a.test/ad:80");
+        check("a.test/open:80", "a.test:80+staff a.test/open:80", "a.test/open:80");
+    }
+
+    /// Each route is `KEY:PORT`, and perhaps `+SECRET`.
+    fn check(old: &str, today: &str, expected: &str) {
+        let route = |text: &str| {
+            let (address, secret) =
+                text.split_once('+').map_or((text, None), |(a, b)| (a, Some(b.to_owned())));
+            let (key, port) = address.split_once(':').unwrap();
+            RouteSpec {
+                basic_auth: secret,
+                ..RouteSpec::new(key.parse().unwrap(), port.parse().unwrap())
+            }
+        };
+        let spec = |text: &str| ServiceSpec {
+            routes: text.split(' ').map(route).collect(),
+            ..ServiceSpec::default()
+        };
+        let service = testing::service(ServiceId::from_bits(1), spec(today));
+        assert_eq!(
+            with_guards(&State::new(), &service, spec(old)).routes,
+            spec(expected).routes,
+            "{old} after {today}"
+        );
+    }
+}
