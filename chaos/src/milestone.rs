@@ -10,6 +10,8 @@ pub enum Milestone {
     /// A version has completed, and has removed a service.
     StackPruned,
     StackRolledBack,
+    /// A deployment has failed, and has taken its services back by itself.
+    StackReversed,
     StackRemoved,
     /// A task has written to the data that a move has brought. The next four mean the same for their operations.
     VolumeMoved,
@@ -26,11 +28,12 @@ pub enum Milestone {
 
 impl Milestone {
     /// Every milestone.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::StackDeployed,
         Self::StackChanged,
         Self::StackPruned,
         Self::StackRolledBack,
+        Self::StackReversed,
         Self::StackRemoved,
         Self::VolumeMoved,
         Self::VolumeRestored,

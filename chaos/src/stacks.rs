@@ -13,6 +13,7 @@ use shoal_model::control::request::{
     DeployStack, GetStack, RemoveService, RemoveStack, RollBackStack, StageStack,
 };
 use shoal_model::netstate::STACK_LABEL;
+use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
     Condition, Content, Dependency, DeployOptions, DeploymentState, Item, Stack, StackService,
     StackVersion,
@@ -22,13 +23,22 @@ use std::collections::BTreeSet;
 
 const EDITION_LABEL: &str = "edition";
 
-const OPTIONS: DeployOptions = DeployOptions { prune: true, eager: false, timeout_ms: None };
+const OPTIONS: DeployOptions =
+    DeployOptions { prune: true, eager: false, timeout_ms: None, canary: None };
 
-const MILESTONES: [Milestone; 5] = [
+/// The update of a failing edition is rolled back after this long.
+const FAILING_DEADLINE_MS: u64 = 2_000;
+
+/// A fault can take the old task of a failing edition's `web`. Its update then ends without a rollback, and only this
+/// timeout ends the deployment.
+const FAILING_TIMEOUT_MS: u64 = 30_000;
+
+const MILESTONES: [Milestone; 6] = [
     Milestone::StackDeployed,
     Milestone::StackChanged,
     Milestone::StackPruned,
     Milestone::StackRolledBack,
+    Milestone::StackReversed,
     Milestone::StackRemoved,
 ];
 
@@ -59,6 +69,7 @@ pub(crate) async fn run_user(world: World) {
             return;
         }
         user.send_broken_edition().await;
+        user.deploy_failing_edition().await;
         while !user.roll_back().await {}
         user.remove().await;
     }
@@ -91,11 +102,33 @@ impl User {
         }
     }
 
+    /// No node fits the tasks of `web`, so its update rolls back, and `cache` has to follow.
+    async fn deploy_failing_edition(&mut self) {
+        let (id, mut items) = self.next_edition(Files { release: 4, has_worker: false });
+        if let Some(Item { content: Content::Service(web), .. }) = items.last_mut() {
+            web.spec.task.resources.reservations.memory_bytes = 1 << 50;
+            web.spec.update.failure_action = FailureAction::Rollback;
+            web.spec.update_deadline_ms = Some(FAILING_DEADLINE_MS);
+        }
+        let Some(mut request) = self.stage(id, items).await else { return };
+        request.options.timeout_ms = Some(FAILING_TIMEOUT_MS);
+        if self.api.insist(request).await.is_some() {
+            self.follow(id).await;
+        }
+    }
+
     async fn roll_back(&mut self) -> bool {
         self.requests += 1;
         let id = DeploymentId::from_bits(self.requests);
         let name = self.stack.clone();
-        let request = RollBackStack { name, id, to: None, options: OPTIONS, plan: false };
+        let request = RollBackStack {
+            name,
+            id,
+            to: None,
+            options: OPTIONS,
+            plan: false,
+            restores_secrets: false,
+        };
         self.api.insist(request).await.is_some() && self.follow(id).await
     }
 
@@ -202,7 +235,7 @@ pub(crate) struct StackWatch {
 
 impl StackWatch {
     /// A version has all that the user sent, no service gets a spec of an edition that does not count, and a completed
-    /// version has left nothing of another.
+    /// version has left nothing of another. Of a version that was rolled back, nothing is left.
     pub(crate) fn look(&mut self, world: &World, state: &State) {
         for stack in state.stacks() {
             self.look_at_stack(world, state, stack);
@@ -231,6 +264,15 @@ impl StackWatch {
         let sent: BTreeSet<_> = sent.into_iter().map(|name| (name, edition.clone())).collect();
         if stored != sent || stored.is_empty() {
             world.trace().violation(format!("the version of {name} has {stored:?}, not {sent:?}"));
+        }
+        if stack.current.is_rolled_back && !stack.current.state.is_running() {
+            let live = editions(services_of(state, name).map(|service| &service.spec));
+            if live.iter().any(|(_, other)| *other == edition) {
+                world.trace().violation(format!(
+                    "{name} has gone back from edition {edition}, and has {live:?}"
+                ));
+            }
+            world.reach(Milestone::StackReversed);
         }
         self.committed.insert(edition);
         if stack.current.state != DeploymentState::Completed {

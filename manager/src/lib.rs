@@ -26,7 +26,8 @@
 //! * [`rules`] has the decisions, as pure functions that import only the store. `control` and `loops` both call them, and
 //!   `loops` never imports `control`.
 //! * `rules::deployment` has the decisions about a stack. A new version of a stack is validated on a copy of the store,
-//!   and then committed in one entry.
+//!   and then committed in one entry. The stack records what its deployment does to each service, so that any leader can
+//!   take the deployment back.
 //! * `rules::allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. A store that
 //!   still matches the view accepts any allocation that was computed from it.
 //! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop, the enforcer and the

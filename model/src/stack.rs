@@ -4,6 +4,7 @@
 //! [`Stack`] names their deployment, and that one write makes the whole version count. Which objects belong to a stack
 //! is decided by Docker's label alone.
 
+use crate::codec::{Added, Setting};
 use crate::redacted::Redacted;
 use crate::secret::SecretSpec;
 use crate::{
@@ -53,6 +54,9 @@ pub struct StackVersion {
     pub bytes: u64,
     /// The version that this one restores, if it is a rollback.
     pub restores: Option<u64>,
+    /// Its deployment has had a [`Reversal`].
+    #[serde(default, with = "Added::<9, 240>")]
+    pub is_rolled_back: bool,
     pub state: DeploymentState,
 }
 
@@ -84,6 +88,36 @@ pub struct Deployment {
     pub pruned: Vec<String>,
     /// Why a network, secret or config could not be written. No service is released then.
     pub error: Option<String>,
+    /// Set once the deployment goes back. It then releases and prunes nothing more, and ends as failed.
+    #[serde(default, with = "Added::<9, 241>")]
+    pub reversal: Option<Reversal>,
+    /// The name of the first one-off job that this deployment has run to completion, such as a migration.
+    #[serde(default, with = "Added::<9, 242>")]
+    pub completed_job: Option<String>,
+    /// It has a meaning only with [`DeployOptions::canary`].
+    #[serde(default, with = "Added::<9, 243>")]
+    pub canary_stage: CanaryStage,
+}
+
+/// The return of a deployment's services to the versions that they had before it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reversal {
+    /// The name of the service that has failed. `None`: a user has aborted the deployment.
+    pub cause: Option<String>,
+    pub started_at: Timestamp,
+}
+
+/// How far the canary of a deployment has come. An abort is a [`Reversal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum CanaryStage {
+    #[default]
+    Starting,
+    /// The canaries of all services have become ready. The deployment waits for a decision, without a timeout.
+    Ready,
+    /// The decision is made, and the canaries of the services are still to be promoted.
+    Promoting,
+    /// The deployment has gone on as an ordinary one since this time.
+    Promoted(Timestamp),
 }
 
 /// How a version is deployed.
@@ -95,6 +129,9 @@ pub struct DeployOptions {
     pub eager: bool,
     /// The deployment fails if it has not ended after this long.
     pub timeout_ms: Option<u64>,
+    /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or aborted.
+    #[serde(default, with = "Setting::<9, 244>")]
+    pub canary: Option<u8>,
 }
 
 /// One service in a deployment.
@@ -107,6 +144,59 @@ pub struct Member {
     /// service did not exist.
     pub earlier_specs: Option<u64>,
     pub stage: Stage,
+    /// `None` while the deployment has not changed the service.
+    #[serde(default, with = "Added::<9, 245>")]
+    pub change: Option<MemberChange>,
+    /// What a [`Reversal`] does to a service with a change. `None` until that is decided.
+    #[serde(default, with = "Added::<9, 246>")]
+    pub fate: Option<Fate>,
+    #[serde(default, with = "Added::<9, 247>")]
+    pub role: Role,
+}
+
+/// What a deployment has done to a service. The numbers are those of the service's own history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberChange {
+    /// The version that the service has got.
+    pub version: u64,
+    /// The version that it goes back to. `None`: the deployment has created the service.
+    pub returns_to: Option<u64>,
+}
+
+/// Whether a service goes back with its deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fate {
+    Returns,
+    Stays(StayReason),
+}
+
+/// Why a service does not go back with its deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StayReason {
+    /// The new version may have changed its files in a way that the old one can't read.
+    HasData,
+    /// It serves well, and the job of this name may have changed a database for it.
+    AfterJob(String),
+    /// It has no earlier version.
+    IsNew,
+    /// It is a one-off job, which would run again with the old image.
+    IsJob,
+    /// Somebody has changed it since its release.
+    WasChanged,
+    /// Its earlier spec is refused, for the given reason.
+    Refused(String),
+}
+
+/// What a service does while its deployment has a canary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Role {
+    /// It is released in its turn.
+    #[default]
+    Ordinary,
+    /// Its new spec is tried on a share of the requests.
+    Canary,
+    /// It keeps its old spec until the promotion.
+    Deferred,
 }
 
 /// How far a service has come in a deployment.
@@ -224,6 +314,31 @@ impl Stack {
     /// The versions that are kept, oldest first. The last is the current one.
     pub fn versions(&self) -> impl DoubleEndedIterator<Item = &StackVersion> {
         self.earlier.iter().chain([&self.current])
+    }
+
+    /// The percentage of the requests that the deployment's canary gets, until it is promoted or aborted.
+    pub fn undecided_canary(&self) -> Option<u8> {
+        let deployment = &self.deployment;
+        let is_undecided = self.current.state.is_running()
+            && deployment.reversal.is_none()
+            && matches!(deployment.canary_stage, CanaryStage::Starting | CanaryStage::Ready);
+        deployment.options.canary.filter(|_| is_undecided)
+    }
+}
+
+/// The reason as a clause, such as `it has data`.
+impl std::fmt::Display for StayReason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::HasData => f.write_str("it has data, so it never goes back by itself"),
+            Self::AfterJob(job) => {
+                write!(f, "it has not failed, and the job `{job}` has completed")
+            }
+            Self::IsNew => f.write_str("it is new, so it has no earlier version"),
+            Self::IsJob => f.write_str("a rollback never runs a job again"),
+            Self::WasChanged => f.write_str("another command has changed it meanwhile"),
+            Self::Refused(why) => write!(f, "it can't go back: {why}"),
+        }
     }
 }
 

@@ -98,12 +98,12 @@ fn root_a_stack_has_a_history_a_diff_logs_and_a_rollback() {
         shoal stack history --show 1 shop >file
         grep -q shop_web file; fails '' grep hidden file
         has '| 2 hidden-2' shoal stack logs shop
-        shoal stack rollback shop
+        has 'job `shop_migrate` stays as it is' shoal stack rollback --restore-secrets shop
         is '1 hidden-1' tail -1 out/web
         has 'rollback to 1' shoal stack history shop
         # A change in place keeps no older data.
         echo other | shoal secret update --on-change none shop_key -
-        has 'secret `shop_key` can'"'t be restored" shoal stack rollback --plan --to 2 shop
+        has 'secret `shop_key` can'"'t be restored" shoal stack rollback --plan --restore-secrets --to 2 shop
         shoal stack rm shop
         fails 'has no versions' shoal stack history shop"#;
     with_cluster(1, 0, async |test| play(test, &format!("{SHOP}{script}")).await);

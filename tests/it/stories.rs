@@ -103,6 +103,16 @@ fn root_a_stack_is_deployed_changed_pruned_and_removed() {
 }
 
 #[test]
+fn root_a_stack_goes_back_as_a_whole_and_keeps_its_guards_and_secrets() {
+    with_cluster(1, 0, async |test| tell(test, "whole_stack going_back", &[]).await);
+}
+
+#[test]
+fn root_the_canary_of_a_stack_is_aborted_or_promoted_as_a_whole() {
+    with_cluster(1, 0, async |test| tell(test, "whole_stack canary", &[]).await);
+}
+
+#[test]
 fn root_updates_are_paused_aborted_and_rolled_back_by_their_own_settings() {
     story("rollbacks");
 }

@@ -8,6 +8,8 @@ use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::Rollout;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::stack::{Fate, StayReason};
 use shoal_model::task::ExitCause;
 use shoal_model::{Service, Task, TaskState};
 
@@ -23,7 +25,7 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         crash_loop(inputs, &about, service, &places, &crashes),
         out_of_memory(inputs, &about, service),
         stuck_update(inputs, &about, service),
-        rollback(inputs, &about, service),
+        rollback(inputs, &about, service).or_else(|| left_behind(inputs, &about, service)),
         stalled_automation(&about, service),
         second_writer(inputs, &about, service),
         super::routes::closed(inputs, &about, service),
@@ -156,4 +158,29 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
         let command = format!("shoal svc ps --no-trunc {}", about.argument());
         about.warning(Kind::UpdateRolledBack, &reason, &command).quoting(cause)
     })
+}
+
+/// A service that keeps the version from which the rest of its stack has gone back. Nobody may have watched that
+/// deployment, so it is named here too. The next deployment, or change of the service, forgets it.
+fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let stack = inputs.state.stack_by_name(service.spec.labels.get(STACK_LABEL)?)?;
+    let reversal = stack.deployment.reversal.as_ref()?;
+    let member = stack.deployment.members.iter().find(|member| member.id == Some(service.id))?;
+    let Some(Fate::Stays(why)) = &member.fate else { return None };
+    let is_news = reversal.cause.is_some()
+        && inputs.now.since(reversal.started_at) < DAY
+        && member.change?.version == service.history.replaced + 1;
+    let cause = match why {
+        StayReason::IsJob | StayReason::WasChanged => return None,
+        StayReason::Refused(_) => Cause::Quoted(why.to_string()),
+        StayReason::HasData | StayReason::AfterJob(_) | StayReason::IsNew => {
+            Cause::Own(why.to_string())
+        }
+    };
+    let reason = format!(
+        "service `{}` keeps version {} of stack `{}`, which was rolled back",
+        about.name, stack.current.number, stack.name
+    );
+    let command = format!("shoal stack wait {}", stack.name);
+    is_news.then(|| about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command))
 }

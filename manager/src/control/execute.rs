@@ -104,6 +104,8 @@ impl Context {
             ControlRequest::StageStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::DeployStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RollBackStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::PromoteStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AbortStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveStack(it) => it.handle(call).await?.into_frames(),
         };
         Ok(Answer::Local(frames.into_iter()))

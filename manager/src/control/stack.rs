@@ -8,18 +8,19 @@ use crate::loops::deployer::EXPIRY;
 use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::Order;
 use crate::rules::deployment::steps::Steps;
+use crate::rules::deployment::{canary, restoration, reversal};
 use crate::rules::{Effect, Failure, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
-    DeployStack, GetProgress, GetStack, GetStackVersion, RemoveStack, RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, PromoteStack, RemoveStack,
+    RollBackStack, StageStack,
 };
 use shoal_model::control::{Deployed, ServiceProgress, StackView};
 use shoal_model::object::StoreObject as _;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::{
-    self, Content, DeploymentState, Item, STACK_BYTES_MAX, SecretData, Stack, StackPart,
-    StackVersion,
+    self, CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
 };
 use shoal_model::{DeploymentId, Meta};
 use std::sync::Arc;
@@ -47,9 +48,12 @@ impl Handler for GetStack {
         let stack = find(call.state, &self.0)?;
         Ok(StackView {
             versions: earlier(stack).chain([&stack.current]).cloned().collect(),
-            members: Order::new(call.state, stack, call.context.clock.now()).views(stack),
+            members: Order::new(call.state, stack, call.context.clock.now())
+                .views(call.state, stack),
             pruned: stack.deployment.pruned.clone(),
             error: stack.deployment.error.clone(),
+            reversal: stack.deployment.reversal.clone(),
+            canary: canary::view(stack),
         })
     }
 }
@@ -106,14 +110,14 @@ impl Handler for DeployStack {
 impl Handler for RollBackStack {
     /// Deploys the content of an earlier version as a new one.
     async fn handle(self, call: Call<'_>) -> Result<Deployed, Failure> {
-        let Self { name, id, to, options, plan } = self;
+        let Self { name, id, to, options, plan, restores_secrets } = self;
         if let Some(deployed) = committed(call.state, &name, id) {
             return Ok(deployed);
         }
         let stack = find(call.state, &name)?;
         let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
         let mut items = items_of(call.state, target.deployment_id);
-        items.iter_mut().for_each(|item| restore_data(call.state, item));
+        let warnings = restoration::prepare(call.state, &mut items, restores_secrets);
         let mut staged = 0;
         let (pieces, items) = stack::pieces(items);
         for items in pieces {
@@ -125,7 +129,49 @@ impl Handler for RollBackStack {
         let restores = Some(target.number);
         let request = DeployStack { name, id, follows, staged, items, options, restores, plan };
         let state = call.context.fresh_view().await?;
-        request.handle(Call { state: &state, ..call }).await
+        let mut deployed = request.handle(Call { state: &state, ..call }).await?;
+        deployed.warnings.extend(warnings);
+        Ok(deployed)
+    }
+}
+
+impl Handler for PromoteStack {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self(name) = &self;
+        let decide = |state: &State| {
+            let mut stack = find(state, name)?.clone();
+            if stack.undecided_canary().is_some() {
+                stack.deployment.canary_stage = CanaryStage::Promoting;
+                return Ok((vec![StoreAction::Update(Object::Stack(Box::new(stack)))], ()));
+            }
+            if call.repeated && stack.deployment.reversal.is_none() {
+                return Ok((Vec::new(), ()));
+            }
+            Err(Failure::precondition(format!(
+                "stack `{name}` has no canary: `shoal stack history {name}` shows how its last deployment has ended"
+            )))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for AbortStack {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self(name) = &self;
+        let decide = |state: &State| {
+            let mut stack = find(state, name)?.clone();
+            if stack.deployment.reversal.is_some() {
+                return Ok((Vec::new(), ()));
+            }
+            if !stack.current.state.is_running() {
+                return Err(Failure::precondition(format!(
+                    "the deployment of stack `{name}` has ended: `shoal stack rollback {name}` returns to an earlier version"
+                )));
+            }
+            reversal::begin(&mut stack, None, call.context.clock.now());
+            Ok((vec![StoreAction::Update(Object::Stack(Box::new(stack)))], ()))
+        };
+        call.context.propose_decided(call.state, decide).await
     }
 }
 
@@ -227,15 +273,6 @@ async fn discard(context: &Context, ids: &[DeploymentId]) {
     }
 }
 
-/// Gives a secret of an old version its data back, if the cluster still has that revision.
-fn restore_data(state: &State, item: &mut Item) {
-    let Content::Secret(secret) = &mut item.content else { return };
-    let SecretData::Written { id, revision } = secret.data else { return };
-    let kept =
-        state.secret(id).map(|secret| secret.revision(revision)).filter(|it| it.number == revision);
-    secret.data = kept.map_or(SecretData::Unknown, |kept| SecretData::New(kept.data.clone()));
-}
-
 fn items_of(state: &State, id: DeploymentId) -> Vec<Item> {
     state.parts_of(id).map(|part| part.item.clone()).collect()
 }
@@ -262,11 +299,18 @@ fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> {
     stack.earlier.iter().filter(move |version| version.number != stack.current.number)
 }
 
-/// The newest earlier version that completed, or else the one before the current.
+/// The newest earlier version that completed, or else the newest that has not failed.
 fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
     let completed = earlier(stack).rfind(|version| version.state == DeploymentState::Completed);
-    completed.or_else(|| earlier(stack).next_back()).ok_or_else(|| {
-        Failure::precondition(format!("stack `{}` has no earlier version", stack.name))
+    let unfailed = || earlier(stack).rfind(|version| version.state != DeploymentState::Failed);
+    completed.or_else(unfailed).ok_or_else(|| {
+        let name = &stack.name;
+        Failure::precondition(match earlier(stack).next() {
+            None => format!("stack `{name}` has no earlier version"),
+            Some(_) => {
+                format!("all earlier versions of stack `{name}` have failed: name one with `--to`")
+            }
+        })
     })
 }
 

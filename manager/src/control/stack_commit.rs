@@ -4,6 +4,7 @@ use crate::consensus::ProposeError;
 use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::{is_restart_due, live, note_restarts};
 use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
+use crate::rules::deployment::{canary, reversal};
 use crate::rules::volumes::writers;
 use crate::rules::{Failure, labels, service};
 use crate::store::State;
@@ -11,7 +12,7 @@ use shoal_model::control::request::DeployStack;
 use shoal_model::control::{Deployed, StackChange};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::{
-    Content, Deployment, DeploymentState, Item, Member, STACK_BYTES_MAX, SecretData, Stack,
+    Content, Deployment, DeploymentState, Item, Member, Role, STACK_BYTES_MAX, SecretData, Stack,
     StackNetwork, StackSecret, StackVersion, Stage,
 };
 use shoal_model::{Author, Meta, ServiceId, ServiceSpec, StackId};
@@ -48,6 +49,7 @@ pub(crate) fn next_stack(
         let text = format!("stack `{name}` {what} while this one was prepared: deploy again");
         return Err(Failure::new(ErrorCode::Conflict, text));
     }
+    canary::check_options(before, request)?;
     let mut current = StackVersion {
         number: 1,
         deployment_id: request.id,
@@ -56,6 +58,7 @@ pub(crate) fn next_stack(
         parts: u32::try_from(steps.items.len()).unwrap_or(u32::MAX),
         bytes: steps.items.iter().map(|item| item.bytes()).sum(),
         restores: request.restores,
+        is_rolled_back: false,
         state: DeploymentState::Preparing,
     };
     let mut earlier = before.map(|stack| stack.earlier.clone()).unwrap_or_default();
@@ -77,7 +80,11 @@ pub(crate) fn next_stack(
         Some(mut old) => {
             current.number = old.number + 1;
             if old.state.is_running() {
-                old.state = DeploymentState::Superseded;
+                old.state = if old.is_rolled_back {
+                    DeploymentState::Failed
+                } else {
+                    DeploymentState::Superseded
+                };
             }
             earlier.push(old);
             trim(&mut earlier);
@@ -90,7 +97,7 @@ pub(crate) fn next_stack(
         id: before.map_or(StackId::from_bits(request.id.bits()), |stack| stack.id),
         meta: before.map_or_else(Meta::default, |stack| stack.meta),
         name: name.to_owned(),
-        current,
+        current: StackVersion { is_rolled_back: false, ..current },
         earlier,
         deployment: Deployment { author, ..deployment(state, steps, request) },
         due_restarts,
@@ -105,15 +112,22 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
             id: stored.map(|service| service.id),
             earlier_specs: stored.map(|service| service.history.replaced),
             stage: Stage::Waiting,
+            change: None,
+            fate: None,
+            role: Role::Ordinary,
         }
     });
-    Deployment {
+    let mut deployment = Deployment {
         options: request.options,
         started_at: steps.now,
         members: members.collect(),
         obsolete: if request.options.prune { left_out(state, steps) } else { Vec::new() },
         ..Deployment::default()
+    };
+    if let Some(before) = state.stack_by_name(steps.name) {
+        reversal::inherit(state, before, &mut deployment);
     }
+    deployment
 }
 
 /// The services of the stack that the version does not name.
@@ -179,6 +193,7 @@ pub(crate) fn trial(
         Content::Secret(secret) => try_secret(copy, steps, secret, &mut outcome),
         Content::File(_) | Content::Service(_) | Content::Disabled(_) => Ok(()),
     })?;
+    outcome.warnings.extend(canary::assign_roles(&copy.state, steps, &mut stack.deployment)?);
     let services = steps.services();
     let obsolete = stack.deployment.obsolete.clone();
     let prune = |copy: &mut Forecast, before: Option<&ServiceSpec>| {
@@ -195,7 +210,8 @@ pub(crate) fn trial(
         let name = &service.spec.name;
         let before = copy.state.clone();
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
-        apply(copy, steps.service(&before, service, is_restart_due(&stack, &before, name)))?;
+        let restart = is_restart_due(&stack, &before, name);
+        apply(copy, canary::release(&before, steps, &stack, service, restart))?;
         warnings.extend(steps.review(&before, service));
         warnings.retain(|text| seen.insert(text.clone()));
         outcome.warnings.extend(warnings.iter().map(|text| placed(item, text)));

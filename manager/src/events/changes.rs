@@ -86,17 +86,26 @@ fn of_task(old: Option<&Task>, task: &Task, time: Timestamp) -> Option<Event> {
 
 fn of_stack(old: Option<&Stack>, stack: &Stack, exists: bool, time: Timestamp) -> Option<Event> {
     let version = &stack.current;
-    let old = old.map(|old| &old.current).filter(|old| old.deployment_id == version.deployment_id);
+    let old = old.filter(|old| old.current.deployment_id == version.deployment_id);
+    let had_canary = old.is_some_and(|old| old.undecided_canary().is_some());
+    let old = old.map(|old| &old.current);
+    let is_reversed = version.is_rolled_back && old.is_some_and(|old| !old.is_rolled_back);
     let action = match (old.map(|old| old.state), version.state) {
         _ if !exists => "remove",
         (None, _) if version.restores.is_some() => "rollback",
         (None, _) => "deploy",
+        (_, DeploymentState::Releasing) if is_reversed => "rolling_back",
+        (_, state) if state.is_running() && had_canary && stack.undecided_canary().is_none() => {
+            "promote"
+        }
         (Some(was), state) if was == state => return None,
         (_, DeploymentState::Completed) => "completed",
         (_, DeploymentState::Failed) => "failed",
         _ => return None,
     };
+    let cause = stack.deployment.reversal.as_ref().and_then(|reversal| reversal.cause.as_ref());
     let event = swarm_event(EventType::Stack, action, stack.id, time).with("name", &stack.name);
+    let event = cause.into_iter().fold(event, |event, service| event.with("cause", service));
     Some(event.with("version", version.number.to_string()))
 }
 

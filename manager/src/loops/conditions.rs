@@ -124,6 +124,10 @@ impl Reconciler for ConditionLoop {
             self.dirty.extend(state.services_routed().map(|service| Subject::Service(service.id)));
             self.dirty.insert(Subject::Cluster);
         }
+        if let Some(Entity::Stack(stack)) = change.newest() {
+            let decided = stack.deployment.members.iter().filter(|member| member.fate.is_some());
+            self.dirty.extend(decided.filter_map(|member| member.id).map(Subject::Service));
+        }
         if let Some(Entity::Volume(volume)) = change.newest() {
             self.dirty.extend(volume.status.together.iter().map(|id| Subject::Volume(*id)));
         }

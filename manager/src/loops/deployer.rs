@@ -4,12 +4,14 @@
 //! leader goes on where the last one stopped, and a newer deployment makes the steps of the older one stale.
 
 use crate::consensus::ProposeError;
-use crate::rules::deployment::order::{Order, is_restart_due, live, note_restarts};
+use crate::rules::deployment::canary;
+use crate::rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
+use crate::rules::deployment::reversal::{self, has_rolled_itself_back};
 use crate::rules::deployment::steps::{Steps, is_in_the_way, is_of};
 use crate::rules::{Failure, IdSource, Moment, Pass, service};
 use crate::runner::Reconciler;
 use crate::store::bounds::COMMAND_BYTES_MAX;
-use crate::store::{Change, State};
+use crate::store::{Change, Entity, State};
 use shoal_model::command::{
     ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
 };
@@ -17,9 +19,10 @@ use shoal_model::control::Phase;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::object::StoreObject as _;
 use shoal_model::stack::{
-    Content, Deployment, DeploymentState, Member, SecretData, Stack, StackPart, Stage,
+    CanaryStage, Content, Deployment, DeploymentState, Fate, Member, Role, SecretData, Stack,
+    StackPart, Stage, StayReason,
 };
-use shoal_model::{Author, Meta, Service, ServiceSpec, Timestamp, codec};
+use shoal_model::{Author, Meta, ServiceSpec, Timestamp, codec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +47,8 @@ const SETTLING_PERIOD: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct Deployer {
     needs_cleanup: bool,
+    /// A service has rolled itself back, so a deployment that has ended may have to follow it.
+    has_seen_rollback: bool,
     author: Option<Arc<Author>>,
 }
 
@@ -57,21 +62,30 @@ impl Reconciler for Deployer {
 
     fn reset(&mut self, _: &State) {
         self.needs_cleanup = true;
+        self.has_seen_rollback = true;
     }
 
     fn note(&mut self, change: &Change, _: &State) {
         self.needs_cleanup |= matches!(change.key, ObjectKey::Stack(_) | ObjectKey::StackPart(..));
+        if let Some(Entity::Service(service)) = &change.after {
+            self.has_seen_rollback |= has_rolled_itself_back(service);
+        }
     }
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let mut pass = Pass::default();
-        for stack in state.stacks().filter(|stack| stack.current.state.is_running()) {
-            advance(state, stack, now.wall, ids, &mut pass);
+        for stack in state.stacks() {
+            let has_work = stack.current.state.is_running()
+                || (self.has_seen_rollback && reversal::leading_member(state, stack).is_some());
+            if !has_work {
+                continue;
+            }
+            self.author = advance(state, stack, now.wall, ids, &mut pass);
             if !pass.actions.is_empty() {
-                self.author.clone_from(&stack.deployment.author);
                 return pass;
             }
         }
+        self.has_seen_rollback = false;
         self.author = None;
         if std::mem::take(&mut self.needs_cleanup) {
             pass.actions = cleanup(state, now.wall);
@@ -103,7 +117,14 @@ impl From<Failure> for NotTaken {
     }
 }
 
-fn advance(state: &State, stack: &Stack, now: Timestamp, ids: &dyn IdSource, pass: &mut Pass) {
+/// Plans the next entry of a deployment, and returns the user in whose name it is written.
+fn advance(
+    state: &State,
+    stack: &Stack,
+    now: Timestamp,
+    ids: &dyn IdSource,
+    pass: &mut Pass,
+) -> Option<Arc<Author>> {
     let items = state.parts_of(stack.current.deployment_id).map(|part| &part.item).collect();
     let is_rollback = stack.current.restores.is_some();
     let steps = Steps { name: &stack.name, items, is_rollback, now, ids };
@@ -113,18 +134,20 @@ fn advance(state: &State, stack: &Stack, now: Timestamp, ids: &dyn IdSource, pas
     let taken = if stack.current.state == DeploymentState::Preparing {
         entry.prepare(state, &steps)
     } else {
-        let order = Order::new(state, stack, now);
-        entry.observe(&order, pass);
-        entry.release_all(&steps, &order).and_then(|()| entry.finish(state))
+        entry.carry_on(state, &steps, &Order::new(state, stack, now), pass)
     };
     if let Err(NotTaken::Refused(why)) = taken {
         entry.stack.deployment.error = Some(clipped(why));
         entry.stack.current.state = DeploymentState::Failed;
     }
+    // The way back is the cluster's own work.
+    let author =
+        stack.deployment.author.clone().filter(|_| entry.stack.deployment.reversal.is_none());
     if !entry.actions.is_empty() || entry.stack != *stack {
         pass.actions = entry.actions;
         pass.actions.push(StoreAction::Update(Object::Stack(Box::new(entry.stack))));
     }
+    author
 }
 
 impl Entry {
@@ -178,7 +201,76 @@ impl Entry {
                 Content::File(_) | Content::Service(_) | Content::Disabled(_) => {}
             }
         }
+        canary::assign_roles(&self.state, steps, &mut self.stack.deployment)?;
         self.stack.current.state = DeploymentState::Releasing;
+        Ok(())
+    }
+
+    /// Takes the next steps of a deployment that is prepared, forward or back.
+    fn carry_on(
+        &mut self,
+        state: &State,
+        steps: &Steps<'_>,
+        order: &Order<'_>,
+        pass: &mut Pass,
+    ) -> Result<(), NotTaken> {
+        canary::follow_members(state, &mut self.stack, self.now);
+        let deployment = &self.stack.deployment;
+        if deployment.canary_stage == CanaryStage::Promoting && deployment.reversal.is_none() {
+            return self.promote(state);
+        }
+        self.observe(order, pass);
+        reversal::note_completed_job(state, &mut self.stack.deployment, order);
+        if let Some(cause) = reversal::cause(state, &self.stack, order) {
+            reversal::begin(&mut self.stack, Some(cause), self.now);
+        }
+        if self.stack.deployment.reversal.is_some() {
+            return self.go_back(state, order);
+        }
+        self.release_all(steps, order)?;
+        canary::note_readiness(&mut self.stack, order);
+        self.finish(state)
+    }
+
+    /// Promotes the canaries of the members. The others are released in later entries, which see these updates.
+    fn promote(&mut self, state: &State) -> Result<(), NotTaken> {
+        for member in self.stack.deployment.members.clone() {
+            self.take(canary::promotion(state, &member, self.now))?;
+        }
+        canary::note_promotion(state, &mut self.stack.deployment, self.now);
+        Ok(())
+    }
+
+    /// Takes the members back in the opposite order of their release, and ends the deployment once none is on its way.
+    fn go_back(&mut self, state: &State, order: &Order<'_>) -> Result<(), NotTaken> {
+        reversal::skip_waiting(&mut self.stack, order);
+        for index in (0..self.stack.deployment.members.len()).rev() {
+            let deployment = &self.stack.deployment;
+            let Some(member) = deployment.members.get(index) else { continue };
+            let Some(mut fate) = reversal::decide(state, deployment, member, self.now) else {
+                continue;
+            };
+            if fate == Fate::Returns {
+                let actions = reversal::way_back(&self.state, deployment, member, self.now);
+                match actions.map_err(NotTaken::from).and_then(|actions| self.take(actions)) {
+                    Ok(()) => {}
+                    Err(NotTaken::Refused(why)) => {
+                        fate = Fate::Stays(StayReason::Refused(clipped(why)))
+                    }
+                    Err(NotTaken::Later) => return Err(NotTaken::Later),
+                }
+            }
+            if let Some(member) = self.stack.deployment.members.get_mut(index) {
+                if fate == Fate::Returns {
+                    // The way back is watched like any other release.
+                    member.stage = Stage::Released;
+                }
+                member.fate = Some(fate);
+            }
+        }
+        if !self.stack.deployment.members.iter().any(reversal::is_awaited) {
+            self.stack.current.state = DeploymentState::Failed;
+        }
         Ok(())
     }
 
@@ -186,9 +278,8 @@ impl Entry {
     fn observe(&mut self, order: &Order<'_>, pass: &mut Pass) {
         let state = &self.state;
         let deployment = &self.stack.deployment;
-        let passed = self.now.since(deployment.started_at);
-        let timeout = deployment.options.timeout_ms.map(Duration::from_millis);
-        let left = timeout.map(|timeout| timeout.saturating_sub(passed));
+        let left = time_left(deployment, self.now);
+        let is_undecided = self.stack.undecided_canary().is_some();
         left.into_iter().for_each(|left| pass.wake_after(left));
         // `docker stack rm` only removes services. Releasing the others would bring half of the stack back.
         let is_gone = |member: &Member| member.id.is_some_and(|id| live(state, id).is_none());
@@ -209,6 +300,7 @@ impl Entry {
                     (Some(why), _) | (_, Phase::Paused(why) | Phase::Failed(why)) => {
                         Some(Stage::Failed(clipped(why.clone())))
                     }
+                    (None, Phase::Converged) if is_undecided && member.role == Role::Canary => None,
                     (None, Phase::Converged) => Some(Stage::Converged),
                     (None, phase) => {
                         if *phase == Phase::Settling {
@@ -232,7 +324,9 @@ impl Entry {
     fn release_all(&mut self, steps: &Steps<'_>, order: &Order<'_>) -> Result<(), NotTaken> {
         for (index, service) in order.services.iter().enumerate() {
             let member = self.stack.deployment.members.get(index);
-            if member.is_none_or(|member| member.stage != Stage::Waiting) {
+            if member.is_none_or(|member| {
+                member.stage != Stage::Waiting || is_deferred(&self.stack, member)
+            }) {
                 continue;
             }
             if self.bytes > BATCH_BYTES_MAX {
@@ -244,6 +338,7 @@ impl Entry {
                     Stage::Skipped(format!("not deployed: it depends on {}", on.service))
                 }
                 None if obstacles.iter().any(|(_, never)| !never) => continue,
+                None if steps.spares(service) => Stage::Converged,
                 None => match self.release(steps, order, index) {
                     Ok(()) => Stage::Released,
                     Err(NotTaken::Refused(why)) => Stage::Skipped(clipped(why)),
@@ -281,7 +376,11 @@ impl Entry {
         self.prune_services(Some(&service.spec))?;
         let name = &service.spec.name;
         let before = self.state.clone();
-        self.take(steps.service(&before, service, is_restart_due(&self.stack, &before, name))?)?;
+        let restart = is_restart_due(&self.stack, &before, name);
+        self.take(canary::release(&before, steps, &self.stack, service, restart)?)?;
+        if let Some(member) = self.stack.deployment.members.get_mut(at) {
+            reversal::note_change(member, &before, &self.state);
+        }
         note_restarts(&mut self.stack, &order.services, name, &before, &self.state);
         Ok(())
     }
@@ -312,14 +411,16 @@ impl Entry {
         Ok(())
     }
 
-    /// Prunes once every member has its new spec, and ends the deployment once none is on its way.
+    /// Prunes once every member has its new spec and none may take the deployment back, and ends the deployment once
+    /// none is on its way.
     fn finish(&mut self, state: &State) -> Result<(), NotTaken> {
         let members = &self.stack.deployment.members;
         let any = |is: fn(&Stage) -> bool| members.iter().any(|member| is(&member.stage));
         let has_failed = any(|stage| matches!(stage, Stage::Failed(_) | Stage::Skipped(_)));
         let is_waiting = any(|stage| *stage == Stage::Waiting);
         let is_open = is_waiting || any(|stage| *stage == Stage::Released);
-        if !is_waiting && !has_failed {
+        let may_go_back = members.iter().any(|member| reversal::may_lead_back(&self.state, member));
+        if !is_waiting && !has_failed && !may_go_back {
             self.prune_services(None)?;
         }
         if !is_open && has_failed {
@@ -381,11 +482,17 @@ fn interference(state: &State, member: &Member) -> Option<String> {
         .then(|| "not deployed: it was changed by another command meanwhile".to_owned())
 }
 
-/// Whether the service has its spec from an automatic rollback. One that a user asks for has an author.
-fn has_rolled_itself_back(service: &Service) -> bool {
-    let rolls_back =
-        service.update_status.as_ref().is_some_and(|status| status.state.is_rollback());
-    rolls_back && service.history.author.is_none()
+/// The rest of the deployment's timeout. It counts anew for a promotion and for the way back, and not while a canary
+/// waits for a decision.
+fn time_left(deployment: &Deployment, now: Timestamp) -> Option<Duration> {
+    let began = match (&deployment.reversal, deployment.canary_stage) {
+        (Some(reversal), _) => reversal.started_at,
+        (None, CanaryStage::Starting) => deployment.started_at,
+        (None, CanaryStage::Ready | CanaryStage::Promoting) => return None,
+        (None, CanaryStage::Promoted(at)) => at,
+    };
+    let timeout = Duration::from_millis(deployment.options.timeout_ms?);
+    Some(timeout.saturating_sub(now.since(began)))
 }
 
 /// Deletes abandoned parts and stacks, and the secret data in the versions that are no longer being deployed.

@@ -106,10 +106,15 @@ pub(crate) fn ended_by(
     if !rollback || spec.task != stable.task {
         return Err(undecided(stored));
     }
+    Ok(task_ends(state, stored))
+}
+
+/// The ends of the tasks of the service's canary, if it has one.
+pub(crate) fn task_ends(state: &State, stored: &Service) -> Vec<StoreAction> {
     let tasks = state.tasks_by_service(stored.id);
     let wanted = tasks.filter(|task| stored.is_canary(task) && task.desired <= TaskState::Running);
     let desired = TaskState::Shutdown;
-    Ok(wanted.map(|task| StoreAction::SetDesired { task_id: task.id, desired }).collect())
+    wanted.map(|task| StoreAction::SetDesired { task_id: task.id, desired }).collect()
 }
 
 /// The refusal of what must wait for the end of a canary.

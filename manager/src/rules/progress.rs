@@ -7,6 +7,7 @@ use super::{IdSource, Moment};
 use crate::store::{State, holds_node};
 use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
 use shoal_model::ingress::TaskCounters;
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::service::UpdateState;
 use shoal_model::{Service, ServiceMode, Task, TaskId, TaskState, Timestamp};
 use std::collections::BTreeMap;
@@ -135,6 +136,11 @@ fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<St
             .rfind(|exit| exit.is_crash())
             .map(|exit| format!("exit code {}", exit.exit_code)),
     })?;
+    let stack = service.spec.labels.get(STACK_LABEL).and_then(|name| state.stack_by_name(name));
+    // The canary of a whole stack is aborted without the user.
+    if stack.is_some_and(|stack| stack.undecided_canary().is_some()) {
+        return Some(format!("the canary has failed ({why})"));
+    }
     let name = &service.spec.name;
     Some(format!(
         "the canary has failed ({why}): correct it with `shoal svc update --canary`, or use `shoal svc rollout abort {name}`"

@@ -5,7 +5,7 @@ use super::{Failure, allocator, canary, expansion, validate};
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::history::History;
+use shoal_model::history::{History, Rollout};
 use shoal_model::placement::Rebalance;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
@@ -63,6 +63,38 @@ pub(crate) fn try_out(
     let mut service = Service { update_status: Some(status), ..changed(stored, spec, now) };
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(written(service));
+    Ok(actions)
+}
+
+/// The actions that take a service back to `spec` together with its stack. `rollout` is what its history then says of the
+/// version that it leaves, so that no later rollback returns to that one.
+pub(crate) fn take_back(
+    state: &State,
+    stored: &Service,
+    spec: ServiceSpec,
+    rollout: Rollout,
+    message: String,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let spec = protection::for_rollback(state, &spec);
+    if spec == stored.spec {
+        return Ok(Vec::new());
+    }
+    check_update(state, stored, &spec)?;
+    let mut service = changed(stored, spec, now);
+    let left_number = stored.history.replaced + 1;
+    if let Some(left) = service.history.earlier.last_mut().filter(|last| last.number == left_number)
+    {
+        left.rollout = rollout;
+    }
+    service.previous_spec = None;
+    // A job has no updates: its next run gets the spec.
+    if service.spec.job.is_none() {
+        service.update_status = Some(UpdateStatus::rolling_back(now, message));
+    }
+    let mut actions = allocator::service::fill(state, &mut service)?;
+    actions.push(written(service));
+    actions.extend(canary::task_ends(state, stored));
     Ok(actions)
 }
 

@@ -4,7 +4,7 @@ use super::plan::ServicePlan;
 use crate::codec::Added;
 use crate::ingress::TaskCounters;
 use crate::secret::{OnChange, SecretKind};
-use crate::stack::{Member, StackVersion};
+use crate::stack::{Member, Reversal, StackVersion};
 use crate::{ContainerId, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -85,6 +85,45 @@ pub struct StackView {
     /// See the field of the same name in [`crate::stack::Deployment`].
     pub pruned: Vec<String>,
     pub error: Option<String>,
+    #[serde(default, with = "Added::<9, 248>")]
+    pub reversal: Option<Reversal>,
+    /// Set until the deployment's canary is promoted or aborted.
+    #[serde(default, with = "Added::<9, 249>")]
+    pub canary: Option<CanaryView>,
+}
+
+/// The canary of a [`StackView`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CanaryView {
+    /// Its share of the requests.
+    pub percent: u8,
+    /// Whether it has become ready, and only waits for a decision.
+    pub is_ready: bool,
+}
+
+/// What a service runs, measured by its stack's newest deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    pub runs: Running,
+    /// Why, in words for the user. It may be empty.
+    pub note: String,
+}
+
+/// The version in a [`Standing`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Running {
+    /// The deployment had nothing to change.
+    Unchanged,
+    Previous,
+    New,
+    /// An update, a rollback or a canary is unfinished.
+    Both,
+    /// It is a one-off job that the deployment has started.
+    Job,
+    /// It has a version from another command.
+    Other,
+    /// The service does not exist.
+    Nothing,
 }
 
 /// One service of a [`StackView`].
@@ -97,6 +136,9 @@ pub struct MemberView {
     pub waits_for: Vec<String>,
     /// The service's progress, if it was released, exists, and has not converged yet.
     pub progress: Option<ServiceProgress>,
+    /// Only if the deployment has failed, goes back, or has a canary.
+    #[serde(default, with = "Added::<9, 250>")]
+    pub standing: Option<Standing>,
 }
 
 /// The answer to a deployment or a rollback, or to its plan.

@@ -299,6 +299,9 @@ requests! {
         to: Option<u64>,
         options: DeployOptions,
         plan: bool,
+        /// Secrets get the data of that version back. A leader of 0.1.0 always does that.
+        #[serde(default, with = "Added::<9, 251>")]
+        restores_secrets: bool,
     } -> Deployed;
     /// Stops the deployment of the stack with this name, and forgets its versions. Its objects stay.
     RemoveStack(String) -> ();
@@ -491,6 +494,10 @@ requests! {
     } -> ();
     /// Stops a one-off task, and forgets it. One that is gone already is no error.
     RemoveOneOff(TaskId) -> ();
+    /// Promotes the canary of the stack with this name. The leader then finishes the deployment.
+    PromoteStack(String) -> ();
+    /// Has the unfinished deployment of the stack with this name go back.
+    AbortStack(String) -> ();
 }
 
 impl ControlRequest {

@@ -95,7 +95,7 @@ pub(crate) enum RolloutCommand {
 }
 
 /// The sign is required, because `--canary 2` may well mean two tasks.
-fn percent(text: &str) -> Result<u8, Expected> {
+pub(super) fn percent(text: &str) -> Result<u8, Expected> {
     let number = text.strip_suffix('%').and_then(|number| number.parse().ok());
     number
         .filter(|number| (1..=100).contains(number))

@@ -78,11 +78,18 @@ pub(crate) enum StackCommand {
         /// The version to return to (default: the last earlier one that completed)
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
+        /// Give secrets the data of that version back (default: they keep today's)
+        #[arg(long)]
+        restore_secrets: bool,
         #[command(flatten)]
         wait: WaitFlags,
         /// Name of the stack
         stack: String,
     },
+    /// Roll the version of a stack's canary out to all services
+    Promote(DecisionArgs),
+    /// Stop a stack's canary or unfinished deployment, and take its services back
+    Abort(DecisionArgs),
     /// Watch the deployment of a stack until it has ended
     Wait {
         /// Suppress progress output
@@ -93,6 +100,18 @@ pub(crate) enum StackCommand {
     },
     /// Check Compose files, and print them as one
     Config(ConfigArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DecisionArgs {
+    /// Exit without waiting for the services; the cluster goes on
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// Suppress progress output
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// Name of the stack
+    pub(crate) stack: String,
 }
 
 #[derive(Debug, Args)]
@@ -133,6 +152,10 @@ pub(crate) struct DeployArgs {
     /// Build no image
     #[arg(long, conflicts_with = "build")]
     pub(crate) no_build: bool,
+    /// Try the new version on this share of the routes' requests (e.g. 10%), and wait for `stack
+    /// promote` or `stack abort`
+    #[arg(long, value_name = "PERCENT", value_parser = super::service::percent, conflicts_with = "plan")]
+    pub(crate) canary: Option<u8>,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
     /// Name of the stack

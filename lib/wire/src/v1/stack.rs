@@ -24,6 +24,16 @@ pub const ROLL_BACK: Endpoint<Deployed, (), RollbackRequest> = Endpoint::new(
     "/stacks/{name}/rollback",
     "Deploys an earlier version of a stack again.",
 );
+pub const PROMOTE: Endpoint = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/promote",
+    "Promotes the canary of a stack. The leader then finishes the deployment.",
+);
+pub const ABORT: Endpoint = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/abort",
+    "Aborts the canary or the unfinished deployment of a stack. The leader then takes its services back.",
+);
 pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
     Method::Get,
     "/stacks/{name}",
@@ -66,6 +76,19 @@ words! {
         Skipped = "skipped",
     }
 
+    /// The version that a service runs, measured by the newest deployment. `both`: an update, a rollback or a canary is
+    /// unfinished. `job`: it is a one-off job that the deployment has started. `other`: another command has changed it.
+    /// `nothing`: it does not exist.
+    pub enum RunningVersion {
+        Unchanged = "unchanged",
+        Previous = "previous",
+        New = "new",
+        Both = "both",
+        Job = "job",
+        Other = "other",
+        Nothing = "nothing",
+    }
+
     /// What a deployment does to a network, a secret or a config.
     pub enum ChangeAction { Create = "create", NewVersion = "new_version", NewLabels = "new_labels" }
 }
@@ -94,6 +117,10 @@ objects! {
         to: Option<u64>,
         options: DeployOptions,
     }
+    omitempty {
+        /// Secrets get the data of that version back. Otherwise they keep today's.
+        restore_secrets: bool,
+    }
 
     /// How a version is deployed.
     pub struct DeployOptions {
@@ -105,6 +132,10 @@ objects! {
         eager: bool,
         /// The deployment fails if it has not ended after this long.
         timeout_ms: Option<u64>,
+    }
+    omitempty {
+        /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or aborted.
+        canary: Option<u8>,
     }
 
     /// A network that services of the stack use.
@@ -182,6 +213,27 @@ objects! {
         /// Why a network, secret or config could not be written.
         error: Option<String>,
     }
+    omitempty {
+        /// The service whose failure has rolled the deployment back.
+        rollback_cause: Option<String>,
+        /// Set until the deployment's canary is promoted or aborted.
+        canary: Option<StackCanary>,
+    }
+
+    /// The canary of a stack.
+    pub struct StackCanary {
+        /// Its share of the requests.
+        percent: u8,
+        /// Whether it has become ready, and only waits for a decision.
+        ready: bool,
+    }
+
+    /// What a service runs now.
+    pub struct ServiceStanding {
+        runs: RunningVersion,
+        /// Why, in words for the user. It may be empty.
+        note: String,
+    }
 
     /// One version of a stack.
     pub struct StackVersion {
@@ -193,6 +245,8 @@ objects! {
         /// Who deployed it, as `USER@NODE`.
         author: Option<String>,
         state: DeploymentState,
+        /// Whether its deployment has gone back, or is doing so while the state is `releasing`.
+        rolled_back: bool,
         /// The version that it is a rollback to.
         restores: Option<u64>,
     }
@@ -212,6 +266,10 @@ objects! {
         waits_for: Vec<String>,
         /// Only in the stages `released` and `failed`.
         progress: Option<Progress>,
+    }
+    omitempty {
+        /// Only if the deployment has failed, goes back, or has a canary.
+        standing: Option<ServiceStanding>,
     }
 
     /// What a version declares.

@@ -15,6 +15,7 @@ mod oversized;
 mod placement;
 mod running;
 mod scripts;
+mod stack_reversals;
 mod stacks;
 mod updates;
 mod volume_agents;

@@ -23,8 +23,9 @@ use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LONG: Duration = Duration::from_secs(30);
-const PRUNE: DeployOptions = DeployOptions { prune: true, eager: false, timeout_ms: None };
+pub(super) const LONG: Duration = Duration::from_secs(30);
+pub(super) const PRUNE: DeployOptions =
+    DeployOptions { prune: true, eager: false, timeout_ms: None, canary: None };
 
 #[test]
 fn no_task_gets_the_new_version_before_its_dependency_is_ready() {
@@ -219,7 +220,7 @@ fn hold_db(world: &mut World, version: &str) {
     assert_eq!(stages(world), "Releasing Released Waiting");
 }
 
-fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
+pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
     let follows = world.state.stack_by_name("shop").map(|stack| stack.current.deployment_id);
     let id = DeploymentId::from_bits(world.state.version().0.into());
     let name = "shop".to_owned();
@@ -248,7 +249,7 @@ fn parts(deployment_id: DeploymentId, items: &[Item]) -> Vec<StoreAction> {
     (0..).zip(items).map(|it| StoreAction::Create(Object::StackPart(Box::new(part(it))))).collect()
 }
 
-fn shop(version: &str) -> Vec<Item> {
+pub(super) fn shop(version: &str) -> Vec<Item> {
     let kind = SecretKind::Secret;
     let name = "key".to_owned();
     let on_change = OnChange::Restart;
@@ -275,7 +276,7 @@ fn shop(version: &str) -> Vec<Item> {
     vec![secret, service("db", version, &[]), web]
 }
 
-fn service(name: &str, version: &str, needs: &[&str]) -> Item {
+pub(super) fn service(name: &str, version: &str, needs: &[&str]) -> Item {
     let mut spec =
         ServiceSpec { name: name.to_owned(), labels: labels(), ..ServiceSpec::default() };
     spec.task.container.image = "busybox".to_owned();
@@ -296,7 +297,7 @@ fn labels() -> Labels {
 }
 
 /// The argument and the secret's data of each running task of `web`.
-fn web(world: &World) -> Vec<String> {
+pub(super) fn web(world: &World) -> Vec<String> {
     let tasks = world.running().filter(|task| task.service_name == "web");
     let shown = tasks.map(|task| {
         let container = &task.spec.container;
@@ -307,7 +308,7 @@ fn web(world: &World) -> Vec<String> {
     shown.collect()
 }
 
-fn stages(world: &World) -> String {
+pub(super) fn stages(world: &World) -> String {
     let stack = world.state.stack_by_name("shop").unwrap();
     let stages: Vec<_> =
         stack.deployment.members.iter().map(|member| format!("{:?}", member.stage)).collect();

@@ -1,11 +1,21 @@
 //! The order of a deployment: which service may be released, and which must restart because of another.
 
+use super::standing;
+use super::steps::is_one_off;
+use crate::rules::crashes::Crashes;
 use crate::rules::progress;
 use crate::store::State;
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
-use shoal_model::stack::{Condition, Dependency, Stack, StackService, Stage};
+use shoal_model::stack::{
+    CanaryStage, Condition, Dependency, Fate, Member, Role, Stack, StackService, Stage,
+};
 use shoal_model::{Service, ServiceId, Timestamp};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a deployment waits for a job that keeps failing, or for a canary that does not become ready, unless the
+/// service has a deadline of its own. Neither has an update that could miss one.
+const DEADLINE: Duration = Duration::from_secs(600);
 
 /// What is known about the members of a deployment at one moment.
 pub(crate) struct Order<'a> {
@@ -23,7 +33,12 @@ impl<'a> Order<'a> {
         let observed = stack.deployment.members.iter().map(|member| {
             let is_released = matches!(member.stage, Stage::Released | Stage::Failed(_));
             let service = live(state, member.id.filter(|_| is_released)?)?;
-            let progress = progress::of(state, service, now);
+            let mut progress = progress::of(state, service, now);
+            if progress.phase == Phase::Converging
+                && let Some(why) = overdue(state, stack, service, now)
+            {
+                progress.phase = Phase::Failed(why);
+            }
             let has_started = has_started(service, &progress);
             Some((progress, has_started))
         });
@@ -41,7 +56,10 @@ impl<'a> Order<'a> {
             self.services.get(index).copied().into_iter().flat_map(|service| &service.dependencies);
         let obstacles = all.filter_map(|dependency| {
             let other = *self.positions.get(dependency.service.as_str())?;
-            match stack.deployment.members.get(other)?.stage {
+            let member = stack.deployment.members.get(other)?;
+            match member.stage {
+                // A canary uses the old version of what waits for its promotion.
+                _ if is_deferred(stack, member) => None,
                 Stage::Converged => None,
                 Stage::Released if self.is_ready(stack, other, dependency.condition) => None,
                 Stage::Waiting | Stage::Released => Some((dependency, false)),
@@ -53,20 +71,33 @@ impl<'a> Order<'a> {
 
     fn is_ready(&self, stack: &Stack, index: usize, condition: Condition) -> bool {
         let observed = self.observed.get(index).and_then(Option::as_ref);
-        let serves = observed.is_some_and(|(progress, _)| progress.phase == Phase::Settling);
+        let serves = observed.is_some_and(|(progress, _)| {
+            matches!(progress.phase, Phase::Settling | Phase::Converged)
+        });
         let has_started = observed.is_some_and(|(_, has_started)| *has_started);
         serves
             || (condition == Condition::Started && (stack.deployment.options.eager || has_started))
     }
 
     fn awaited(&self, stack: &Stack, index: usize) -> Vec<String> {
+        let members = &stack.deployment.members;
+        if members.get(index).is_some_and(|member| is_deferred(stack, member)) {
+            let canaries = members.iter().filter(|member| member.role == Role::Canary);
+            return canaries.map(|member| member.name.clone()).collect();
+        }
         let open = self.obstacles(stack, index).into_iter().filter(|(_, never)| !never);
         open.map(|(dependency, _)| dependency.service.clone()).collect()
     }
 
     /// Describes a member's status in one line for the user.
     pub(crate) fn status(&self, stack: &Stack, index: usize, stage: &Stage) -> String {
+        let member = stack.deployment.members.get(index);
+        let returns = member.is_some_and(|member| member.fate == Some(Fate::Returns));
+        let progress = || self.progress(index).map(ToString::to_string).unwrap_or_default();
         match stage {
+            Stage::Waiting if member.is_some_and(|member| is_deferred(stack, member)) => {
+                "waiting for the promotion of the canary".to_owned()
+            }
             Stage::Waiting => {
                 let names = self.awaited(stack, index);
                 if names.is_empty() {
@@ -74,22 +105,48 @@ impl<'a> Order<'a> {
                 }
                 format!("waiting for {}", names.join(", "))
             }
-            Stage::Released => self.progress(index).map(ToString::to_string).unwrap_or_default(),
+            Stage::Released if returns => format!("rolling back: {}", progress()),
+            Stage::Released => progress(),
             Stage::Converged => "converged".to_owned(),
             Stage::Failed(why) | Stage::Skipped(why) => why.clone(),
         }
     }
 
-    pub(crate) fn views(&self, stack: &Stack) -> Vec<MemberView> {
+    pub(crate) fn views(&self, state: &State, stack: &Stack) -> Vec<MemberView> {
         let members = stack.deployment.members.iter().enumerate();
         let views = members.map(|(index, member)| MemberView {
             member: member.clone(),
             status: self.status(stack, index, &member.stage),
             waits_for: self.awaited(stack, index),
             progress: self.progress(index).cloned(),
+            standing: standing::of(state, stack, member),
         });
         views.collect()
     }
+}
+
+/// Whether the member waits for the promotion of the deployment's canary.
+pub(crate) fn is_deferred(stack: &Stack, member: &Member) -> bool {
+    member.role == Role::Deferred && stack.undecided_canary().is_some()
+}
+
+/// Why the deployment gives up on a job or a canary that has not converged. A job that is only slow is waited for.
+fn overdue(state: &State, stack: &Stack, service: &Service, now: Timestamp) -> Option<String> {
+    let deadline = service.spec.update_deadline_ms.map_or(DEADLINE, Duration::from_millis);
+    let is_late = |began: Timestamp| !deadline.is_zero() && now.since(began) >= deadline;
+    if is_one_off(&service.spec) {
+        if !is_late(service.rerun_at.unwrap_or(service.meta.created_at)) {
+            return None;
+        }
+        let crashes = Crashes::of(state, service, now);
+        let is_looping = state.tasks_by_service(service.id).any(|task| crashes.is_looping(task));
+        return is_looping.then(|| format!("the job still keeps failing after {deadline:?}"));
+    }
+    let is_starting = stack.undecided_canary().is_some()
+        && stack.deployment.canary_stage == CanaryStage::Starting;
+    let began = service.update_status.as_ref()?.started_at.max(stack.deployment.started_at);
+    (is_starting && service.canary().is_some() && is_late(began))
+        .then(|| format!("the canary has not become ready within {deadline:?}"))
 }
 
 /// A job that has only started has not done its work, so it is waited for until it completes.

@@ -2,14 +2,16 @@
 //! write, so a step can be repeated.
 
 use crate::rules::volumes::{protection, review, writers};
-use crate::rules::{Failure, IdSource, detours, network, progress, secret, service, validate};
+use crate::rules::{
+    Failure, IdSource, detours, network, progress, rollback, secret, service, validate,
+};
 use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::control::Phase;
 use shoal_model::control::request::CreateSecret;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::secret::{OnChange, SecretRef};
-use shoal_model::service::UpdateState;
+use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
 use shoal_model::{
@@ -31,6 +33,11 @@ pub(crate) struct Steps<'a> {
 /// Whether the labels make their object a member of the stack.
 pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
     labels.get(STACK_LABEL).is_some_and(|name| name == stack)
+}
+
+/// Whether the service is a job that runs whenever it is created or changed.
+pub(crate) const fn is_one_off(spec: &ServiceSpec) -> bool {
+    spec.job.is_some() && spec.schedule.is_none()
 }
 
 impl<'a> Steps<'a> {
@@ -108,15 +115,65 @@ impl<'a> Steps<'a> {
 
     /// The warnings about the volumes and the routes of a service that gets its new spec next.
     pub(crate) fn review(&self, state: &State, wanted: &StackService) -> Vec<String> {
-        let mut spec = self.linked(state, &wanted.spec);
-        if let Some(stored) = state.service_by_name(&spec.name) {
-            spec = self.successor(state, stored, spec, wanted.keeps_replicas, false);
+        let name = &wanted.spec.name;
+        let stored = state.service_by_name(name);
+        let spec = self.next_spec(state, wanted);
+        if self.spares(wanted) {
+            let differs = stored.is_none_or(|stored| stored.spec.task != spec.task);
+            return Vec::from_iter(differs.then(|| {
+                format!("job `{name}` stays as it is: a rollback never runs a job again, and undoes no migration")
+            }));
         }
-        [review::warnings(state, &spec, self.is_rollback), detours::warnings(state, &spec)].concat()
+        let mut warnings = review::warnings(state, &spec, self.is_rollback);
+        warnings.extend(detours::warnings(state, &spec));
+        let rolled_back = stored.filter(|_| self.is_rollback);
+        if rolled_back
+            .is_some_and(|stored| rollback::with_guards(state, stored, spec.clone()) != spec)
+        {
+            warnings.push(format!(
+                "a route of service `{name}` loses its present guard, which that version did not have"
+            ));
+        }
+        warnings
+    }
+
+    /// Whether the service is left as it is. A rollback never runs a one-off job, because an old image rarely knows the
+    /// schema that a newer migration has made.
+    pub(crate) fn spares(&self, wanted: &StackService) -> bool {
+        self.is_rollback && is_one_off(&wanted.spec)
+    }
+
+    /// The spec that the service would get if it were released now.
+    pub(crate) fn next_spec(&self, state: &State, wanted: &StackService) -> ServiceSpec {
+        let spec = self.linked(state, &wanted.spec);
+        match state.service_by_name(&spec.name) {
+            Some(stored) => self.successor(state, stored, spec, wanted.keeps_replicas, false),
+            None => spec,
+        }
+    }
+
+    /// Tries the new spec of a service on `percent` of its requests. `restart` is as in [`Self::service`].
+    pub(crate) fn canary(
+        &self,
+        state: &State,
+        wanted: &StackService,
+        restart: bool,
+        percent: u8,
+    ) -> Decision {
+        let name = &wanted.spec.name;
+        let stored =
+            state.service_by_name(name).ok_or_else(|| Failure::not_found("service", name))?;
+        self.check_owner(name, &stored.spec.labels)?;
+        let spec = self.linked(state, &wanted.spec);
+        let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
+        service::try_out(state, stored, spec, percent, self.now)
     }
 
     /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.
     pub(crate) fn service(&self, state: &State, wanted: &StackService, restart: bool) -> Decision {
+        if self.spares(wanted) {
+            return Ok(Vec::new());
+        }
         let name = &wanted.spec.name;
         let named = |Failure { error, .. }| {
             Failure::new(error.code, format!("service `{name}`: {}", error.message))
@@ -146,6 +203,12 @@ impl<'a> Steps<'a> {
             return Ok(Vec::new());
         }
         let mut stored = Service::clone(stored);
+        // The end of an earlier rollback must not look like the failure of this version.
+        if let Some(status) = &mut stored.update_status
+            && status.state == UpdateState::RollbackStarted
+        {
+            *status = UpdateStatus::updating(status.started_at);
+        }
         // A stack's versions may reach further back than those of its service.
         if self.is_rollback {
             stored.automation.note_rollback(&stored.spec, &spec);

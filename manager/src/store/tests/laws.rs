@@ -93,6 +93,7 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
                 parts: u32::from(draft.a % 3),
                 bytes: 0,
                 restores: None,
+                is_rolled_back: false,
                 state: DeploymentState::Preparing,
             };
             let stored = state.stack(id).map(|stack| stack.meta);

@@ -2,7 +2,8 @@
 
 use crate::task_list::Origin;
 use shoal_model::control::{
-    MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure, VersionProgress,
+    MemberView, Phase, Running, ServiceProgress, StackChange, StackView, Standing, TaskFailure,
+    VersionProgress,
 };
 use shoal_model::secret::{OnChange, SecretKind};
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
@@ -59,6 +60,10 @@ pub(crate) fn status(view: StackView) -> wire::StackStatus {
         services: view.members.into_iter().map(service).collect(),
         pruned: view.pruned,
         error: view.error,
+        rollback_cause: view.reversal.and_then(|reversal| reversal.cause),
+        canary: view
+            .canary
+            .map(|canary| wire::StackCanary { percent: canary.percent, ready: canary.is_ready }),
     }
 }
 
@@ -68,6 +73,7 @@ fn version(version: StackVersion) -> wire::StackVersion {
         deployment_id: version.deployment_id.to_string(),
         created_at: version.created_at.rfc3339(),
         author: version.author.map(|author| author.to_string()),
+        rolled_back: version.is_rolled_back,
         state: match version.state {
             DeploymentState::Preparing => wire::DeploymentState::Preparing,
             DeploymentState::Releasing => wire::DeploymentState::Releasing,
@@ -94,7 +100,21 @@ fn service(view: MemberView) -> wire::ServiceStatus {
         status: view.status,
         waits_for: view.waits_for,
         progress: view.progress.map(progress),
+        standing: view.standing.map(standing),
     }
+}
+
+fn standing(standing: Standing) -> wire::ServiceStanding {
+    let runs = match standing.runs {
+        Running::Unchanged => wire::RunningVersion::Unchanged,
+        Running::Previous => wire::RunningVersion::Previous,
+        Running::New => wire::RunningVersion::New,
+        Running::Both => wire::RunningVersion::Both,
+        Running::Job => wire::RunningVersion::Job,
+        Running::Other => wire::RunningVersion::Other,
+        Running::Nothing => wire::RunningVersion::Nothing,
+    };
+    wire::ServiceStanding { runs, note: standing.note }
 }
 
 pub(crate) fn change(change: StackChange) -> wire::ObjectChange {

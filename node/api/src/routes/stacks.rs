@@ -16,7 +16,8 @@ use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
 use shoal_model::control::request::{
-    DeployStack, GetProgress, GetStack, GetStackVersion, RemoveStack, RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, PromoteStack, RemoveStack,
+    RollBackStack, StageStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
@@ -38,6 +39,8 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::CONTENT, ReadSensitive, content),
         v1_raw(&wire::DEPLOY, Write, deploy),
         v1(&wire::ROLL_BACK, Write, roll_back),
+        v1(&wire::PROMOTE, Write, promote),
+        v1(&wire::ABORT, Write, abort),
         v1(&wire::FORGET, Write, forget),
     ]
 }
@@ -60,13 +63,22 @@ async fn forget(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, RemoveStack(call.name)).await
 }
 
+async fn promote(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, PromoteStack(call.name)).await
+}
+
+async fn abort(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, AbortStack(call.name)).await
+}
+
 async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<wire::Deployed> {
-    let wire::RollbackRequest { to, options } = call.body;
+    let wire::RollbackRequest { to, options, restore_secrets } = call.body;
     let name = call.name;
     let id = DeploymentId::from_bits(rand::random());
     let plan = options.plan;
     let networks = network_names(&api).await?;
-    let request = RollBackStack { name, id, to, options: read_options(&options), plan };
+    let options = read_options(&options);
+    let request = RollBackStack { name, id, to, options, plan, restores_secrets: restore_secrets };
     Ok(answer(id, ask(&api, request).await?, Vec::new(), &networks))
 }
 
@@ -120,7 +132,8 @@ async fn review(api: &Api, items: &[Item]) -> ApiResult<Vec<String>> {
 }
 
 fn read_options(options: &wire::DeployOptions) -> DeployOptions {
-    DeployOptions { prune: options.prune, eager: options.eager, timeout_ms: options.timeout_ms }
+    let wire::DeployOptions { prune, eager, timeout_ms, canary, .. } = *options;
+    DeployOptions { prune, eager, timeout_ms, canary }
 }
 
 fn answer(

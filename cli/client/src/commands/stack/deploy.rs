@@ -18,7 +18,7 @@ use shoal_wire::v1::stack::{
 
 pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     objects::check_name(&args.stack)?;
-    let options = watch::options(&args.wait)?;
+    let options = DeployOptions { canary: args.canary, ..watch::options(&args.wait)? };
     let (mut stack, file, foreign_files) = files::stack(&args.files, &args.stack)?;
     if options.plan {
         print(&rights::of_stack(&stack, &foreign_files))?;

@@ -2,11 +2,13 @@
 //! and keeps its versions.
 
 mod board;
+mod decision;
 mod deploy;
 mod edit;
 mod files;
 mod images;
 mod objects;
+mod outcome;
 mod remove;
 mod rights;
 mod versions;
@@ -57,9 +59,11 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
             versions::history(client, &stack, format.as_deref()).await
         }
         StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
-        StackCommand::Rollback { to, wait, stack } => {
-            versions::roll_back(client, &stack, to, &wait).await
+        StackCommand::Rollback { to, restore_secrets, wait, stack } => {
+            versions::roll_back(client, &stack, to, restore_secrets, &wait).await
         }
+        StackCommand::Promote(args) => decision::promote(client, &args).await,
+        StackCommand::Abort(args) => decision::abort(client, &args).await,
         StackCommand::Wait { quiet, stack } => versions::wait(client, &stack, quiet).await,
         StackCommand::Rm { detach, stacks } => {
             let detach = objects::detaches(detach);

@@ -1,6 +1,6 @@
 //! `stack history`, `stack diff`, `stack rollback` and `stack wait`.
 
-use super::watch;
+use super::{outcome, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::print;
@@ -29,12 +29,13 @@ struct Row {
 }
 
 pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) -> Result<()> {
-    let rows = watch::status(client, stack).await?.versions.into_iter().map(|version| Row {
+    let status = watch::status(client, stack).await?;
+    let rows = status.versions.iter().cloned().map(|version| Row {
+        state: outcome::state_word(&status, &version),
         version: version.version,
         created_at: Timestamp::from_rfc3339(&version.created_at)
             .map(|at| local_time::rfc3339(at, false)),
         author: version.author.unwrap_or_default(),
-        state: version.state.as_str(),
         note: version.restores.map(|number| format!("rollback to {number}")).unwrap_or_default(),
     });
     let columns = [
@@ -89,9 +90,10 @@ pub(super) async fn roll_back(
     client: &Client,
     stack: &str,
     to: Option<u64>,
+    restore_secrets: bool,
     flags: &WaitFlags,
 ) -> Result<()> {
-    let request = RollbackRequest { to, options: watch::options(flags)? };
+    let request = RollbackRequest { to, restore_secrets, options: watch::options(flags)? };
     let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
     if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
         print(&format!("Rolling back stack {stack} to version {number}\n"))?;

@@ -2,6 +2,7 @@
 
 use super::board::Board;
 use super::objects::warn;
+use super::outcome;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::converge;
@@ -28,6 +29,7 @@ pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
         prune: flags.prune,
         eager: super::objects::detaches(flags.detach),
         timeout_ms: timeout.transpose()?.map(|ns| ns.unsigned_abs() / 1_000_000),
+        canary: None,
     })
 }
 
@@ -121,6 +123,15 @@ impl Watcher<'_> {
         let waiting = || status.services.iter().filter(|service| service.stage == Stage::Waiting);
         match current.state {
             DeploymentState::Preparing => {}
+            DeploymentState::Releasing
+                if status.canary.as_ref().is_some_and(|canary| canary.ready) =>
+            {
+                self.board.clear();
+                if !self.quiet {
+                    eprint!("{}", outcome::of_canary(self.stack, &status));
+                }
+                return Ok(Look::Done(()));
+            }
             DeploymentState::Releasing if !self.detach => {}
             DeploymentState::Releasing if !is_held_up(&status) => {}
             _ => {
@@ -143,14 +154,8 @@ impl Watcher<'_> {
     }
 
     fn verdict(&self, status: &StackStatus) -> Result<()> {
-        let failed = status
-            .services
-            .iter()
-            .filter(|service| matches!(service.stage, Stage::Failed | Stage::Skipped));
-        let failed = failed.map(|service| format!("service {}: {}", service.name, service.status));
-        let errors: Vec<_> = status.error.iter().cloned().chain(failed).collect();
-        if !errors.is_empty() {
-            return Err(CliError::NotConverged(errors.join("\n")));
+        if let Some(text) = outcome::of_failure(self.stack, status) {
+            return Err(CliError::NotConverged(text));
         }
         if !self.detach && !self.quiet {
             eprintln!("verify: Stack {} converged", self.stack);

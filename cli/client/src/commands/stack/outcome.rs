@@ -1,0 +1,128 @@
+//! The last lines about a deployment that has failed or waits at a canary: what runs now, and the next command.
+
+use crate::commands::explain::harmless;
+use shoal_wire::v1::stack::{
+    DeploymentState, RunningVersion, ServiceStatus, StackStatus, StackVersion, Stage,
+};
+use std::collections::BTreeMap;
+
+/// The errors of a deployment that has failed, followed by the [`summary`]. `None` if nothing has failed.
+pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
+    let is_rolled_back = is_rolled_back(status);
+    // A service that has only followed the others has no error of its own.
+    let has_followed = |service: &ServiceStatus| {
+        is_rolled_back
+            && status.rollback_cause.as_ref() != Some(&service.name)
+            && matches!(runs(service), Some(RunningVersion::Previous | RunningVersion::Nothing))
+    };
+    let failed = status.services.iter().filter(|service| {
+        matches!(service.stage, Stage::Failed | Stage::Skipped) && !has_followed(service)
+    });
+    let failed = failed.map(|service| format!("service {}: {}", service.name, service.status));
+    let mut lines: Vec<_> = status.error.iter().cloned().chain(failed).collect();
+    if lines.is_empty() && !is_rolled_back {
+        return None;
+    }
+    lines.extend(summary(stack, status).lines().map(str::to_owned));
+    Some(lines.join("\n"))
+}
+
+/// How the deployment has ended, what runs now, and the next command. Empty if the leader does not say what runs.
+pub(super) fn summary(stack: &str, status: &StackStatus) -> String {
+    let rows = rows(status);
+    let Some(current) = status.versions.last().filter(|_| !rows.is_empty()) else {
+        return String::new();
+    };
+    let how = match &status.rollback_cause {
+        Some(cause) => format!("was rolled back, because {cause} has failed"),
+        None if current.rolled_back => "was aborted".to_owned(),
+        None => "has failed, and was not rolled back".to_owned(),
+    };
+    let number = current.version;
+    let next = next_steps(stack, status);
+    format!("Version {number} of stack {stack} {how}. What runs now:\n{rows}{next}")
+}
+
+/// What runs while a canary waits for its decision, and the commands that make it.
+pub(super) fn of_canary(stack: &str, status: &StackStatus) -> String {
+    let tried =
+        status.services.iter().filter(|service| runs(service) == Some(RunningVersion::Both));
+    let names: Vec<_> = tried.map(|service| service.name.as_str()).collect();
+    format!(
+        "The canary of stack {stack} is ready. What runs now:\n{}Compare the versions with `shoal svc ps {}`.\n\
+         Next: `shoal stack promote {stack}` or `shoal stack abort {stack}`.\n",
+        rows(status),
+        names.join(" ")
+    )
+}
+
+/// The word for a version in `stack history`.
+pub(super) fn state_word(status: &StackStatus, version: &StackVersion) -> &'static str {
+    match version.state {
+        DeploymentState::Releasing if version.rolled_back => "rolling back",
+        DeploymentState::Releasing if status.canary.is_some() => "canary",
+        _ if version.rolled_back => "rolled back",
+        state => state.as_str(),
+    }
+}
+
+/// One line for the services that run the same version for the same reason.
+fn rows(status: &StackStatus) -> String {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for service in &status.services {
+        if let Some(standing) = &service.standing {
+            groups.entry((standing.runs, &standing.note)).or_default().push(service.name.as_str());
+        }
+    }
+    let lines = groups.into_iter().map(|((runs, note), names)| {
+        let version = match runs {
+            RunningVersion::Unchanged => "unchanged",
+            RunningVersion::Previous => "previous version",
+            RunningVersion::New => "new version",
+            RunningVersion::Both => "both versions",
+            RunningVersion::Job => "job",
+            RunningVersion::Other => "another version",
+            RunningVersion::Nothing => "nothing",
+        };
+        let why = if note.is_empty() { String::new() } else { format!(" ({})", harmless(note)) };
+        format!("  {version}: {}{why}\n", names.join(", "))
+    });
+    let pruned =
+        (!status.pruned.is_empty()).then(|| format!("  removed: {}\n", status.pruned.join(", ")));
+    lines.chain(pruned).collect()
+}
+
+fn next_steps(stack: &str, status: &StackStatus) -> String {
+    let first_failed = status.services.iter().find(|service| service.stage == Stage::Failed);
+    let first_failed =
+        first_failed.filter(|_| !is_rolled_back(status)).map(|service| &service.name);
+    let mut text = match status.rollback_cause.as_ref().or(first_failed) {
+        Some(name) => {
+            format!("Next: find the fault with `shoal svc logs {name}`, and deploy again.\n")
+        }
+        None => "Next: deploy again.\n".to_owned(),
+    };
+    let ahead = status.services.iter().filter(|service| {
+        matches!(runs(service), Some(RunningVersion::New | RunningVersion::Both))
+    });
+    let ahead: Vec<_> = ahead.collect();
+    let mut earlier = status.versions.iter().rev().skip(1);
+    let good = earlier.find(|version| version.state == DeploymentState::Completed);
+    if let Some(good) = good.filter(|_| !ahead.is_empty()) {
+        let prune = if ahead.iter().all(|service| service.existed) { "" } else { "--prune " };
+        text += &format!(
+            "Or take all services back to version {} with `shoal stack rollback {prune}{stack}`.\n",
+            good.version
+        );
+    }
+    text
+}
+
+fn is_rolled_back(status: &StackStatus) -> bool {
+    status.versions.last().is_some_and(|version| version.rolled_back)
+}
+
+/// The version that a service runs, if the leader says so.
+pub(super) fn runs(service: &ServiceStatus) -> Option<RunningVersion> {
+    service.standing.as_ref().map(|standing| standing.runs)
+}

@@ -1,0 +1,71 @@
+//! Says which version each service runs after a deployment that has not simply completed.
+
+use super::steps::is_one_off;
+use crate::store::State;
+use shoal_model::control::{Running, Standing};
+use shoal_model::service::UpdateState;
+use shoal_model::stack::{DeploymentState, Fate, Member, Stack, Stage, StayReason};
+use shoal_model::{Service, level};
+
+/// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
+pub(super) fn of(state: &State, stack: &Stack, member: &Member) -> Option<Standing> {
+    let is_wanted = stack.current.state == DeploymentState::Failed
+        || stack.current.is_rolled_back
+        || stack.undecided_canary().is_some();
+    // Below that level the store does not keep what a deployment has changed.
+    if !is_wanted || state.feature_level() < level::V0_2 {
+        return None;
+    }
+    let (runs, note) = match state.service_by_name(&member.name) {
+        Some(service) => of_service(stack, member, service),
+        None if member.id.is_some() => (Running::Nothing, "removed".to_owned()),
+        None => (Running::Nothing, "not created".to_owned()),
+    };
+    Some(Standing { runs, note })
+}
+
+fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, String) {
+    let noted = |runs, note: &str| (runs, note.to_owned());
+    let changed_by_hand = (Running::Other, StayReason::WasChanged.to_string());
+    if let Some(canary) = service.canary() {
+        return (Running::Both, format!("the new one gets {}% of the requests", canary.percent));
+    }
+    let update = service.update_status.as_ref().map(|status| status.state);
+    let Some(change) = member.change else {
+        let is_untouched = member.earlier_specs == Some(service.history.replaced);
+        return match member.stage {
+            Stage::Waiting | Stage::Skipped(_) if is_untouched => {
+                noted(Running::Previous, "not deployed")
+            }
+            Stage::Waiting | Stage::Skipped(_) => changed_by_hand,
+            Stage::Released | Stage::Converged | Stage::Failed(_) => noted(Running::Unchanged, ""),
+        };
+    };
+    if is_one_off(&service.spec) {
+        let is_completed = member.stage == Stage::Converged
+            || stack.deployment.completed_job.as_ref() == Some(&member.name);
+        let note = match member.stage {
+            Stage::Failed(_) => "failed",
+            _ if is_completed => "completed; no rollback undoes that",
+            _ => "started, and left to finish",
+        };
+        return noted(Running::Job, note);
+    }
+    let is_as_released = change.version == service.history.replaced + 1;
+    match (&member.fate, update) {
+        (_, Some(UpdateState::RollbackStarted)) => noted(Running::Both, "its rollback goes on"),
+        (_, Some(UpdateState::RollbackPaused)) => noted(Running::Both, "its rollback has paused"),
+        (Some(Fate::Returns), _) => noted(Running::Previous, "rolled back"),
+        _ if !is_as_released => changed_by_hand,
+        (Some(Fate::Stays(why)), Some(UpdateState::Paused)) => {
+            (Running::Both, format!("its update has paused; {why}"))
+        }
+        (Some(Fate::Stays(why)), _) => (Running::New, why.to_string()),
+        (None, Some(UpdateState::Paused)) => noted(Running::Both, "its update has paused"),
+        (None, Some(UpdateState::Updating)) => noted(Running::Both, "its update goes on"),
+        (None, _) if matches!(member.stage, Stage::Failed(_)) => {
+            noted(Running::New, "it has failed")
+        }
+        (None, _) => noted(Running::New, ""),
+    }
+}

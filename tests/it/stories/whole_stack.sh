@@ -1,0 +1,108 @@
+# shellcheck shell=bash
+# A stack goes forward or back as a whole. The argument names the part of the story.
+. "${0%/*}/prelude.sh"
+
+# The version `bad` of `web` exits at once, and the migration `broken` fails.
+cat >compose.yaml <<'END'
+x-app: &app
+  image: busybox
+  command: sleep 600
+  stop_signal: SIGKILL
+  environment: {V: $V}
+  deploy: {update_config: {monitor: 100ms}}
+services:
+  db:
+    <<: *app
+    environment: {V: $DB}
+    secrets: [password]
+    volumes: ["data:/data"]
+  migrate:
+    <<: *app
+    command: test $MIGRATION != broken
+    environment: {}
+  worker: *app
+  cron:
+    <<: *app
+    command: "true"
+    deploy: {mode: replicated-job, labels: {shoal.schedule: "@yearly"}}
+  web:
+    <<: *app
+    command: sh -c 'test $V != bad && mkdir /www && echo $V >/www/index.html && exec httpd -f -h /www'
+    x-routes: ["shop.test:80,tls=off$GUARD"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy:
+      labels: {shoal.readiness: "tcp:80"}
+      update_config: {monitor: 1s, order: start-first, failure_action: rollback}
+secrets: {password: {content: $PASSWORD}}
+volumes: {data: }
+END
+export DB=1 MIGRATION=1 PASSWORD=old GUARD=
+deploy() { V=$1 shoal stack deploy --resolve-image never -c compose.yaml "${@:2}" shop; }
+versions() { docker service inspect -f '{{index .Spec.TaskTemplate.ContainerSpec.Env 0}}' shop_{web,worker,cron,db}; }
+history() { shoal stack history --format '{{.State}},' shop; }
+get() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 20 -H 'Host: shop.test' "$@"; }
+seen() { (set -o pipefail; get 'http://127.0.0.1/?[1-20]' | sort -u); }
+tasks() { sorted docker service ps -q "$@"; }
+# `says TEXT…`: the output of the last `fail` has each text.
+says() { local text; for text in "$@"; do has "$text" cat said; done; }
+fail() { ! deploy "$@" >said 2>&1; }
+
+going_back() {
+    deploy 1
+
+    # The worker and the scheduled job follow `web`. The database does not, and the new guard stays.
+    DB=2 GUARD=,allow=192.0.2.0/24 fail bad
+    says 'rolled back, because shop_web has failed' 'new version: shop_db (it has data' 'shoal stack rollback shop'
+    is 'V=1 V=1 V=1 V=2' versions
+    soon is 403 get -o /dev/null -w '%{http_code}' http://127.0.0.1/
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+    soon has 'service `shop_db` keeps version 2' eval 'shoal status || true'
+
+    # A migration that fails takes back those that did not wait for it.
+    DB=2 MIGRATION=broken fail 3
+    says 'because shop_migrate has failed' 'shop_web (not deployed)'
+    is 'V=1 V=1 V=1 V=2' versions
+
+    # After a migration, only what has failed goes back.
+    MIGRATION=2 PASSWORD=new fail bad
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+    says 'the job `shop_migrate` has completed'
+    is 'V=1 V=bad V=bad V=1' versions
+    is 'completed, rolled back, rolled back, rolled back,' history
+
+    # A rollback skips the failed versions, and touches neither the password nor the migration.
+    local before
+    before=$(tasks shop_db shop_migrate)
+    has 'keeps its present data' shoal stack rollback shop
+    is 'V=1 V=1 V=1 V=1' versions
+    is "$(one_line "$before")" tasks shop_db shop_migrate
+    is new within shop_db cat /run/secrets/password
+}
+
+canary() {
+    refused "can't have a canary" deploy 1 --canary 50%
+    deploy 1
+    local before
+    before=$(tasks -f desired-state=running shop_{web,worker,db})
+
+    DB=2 MIGRATION=2 has 'shoal stack promote shop' deploy 2 --canary 50%
+    soon is '1 2' seen
+    is 'V=2 V=1 V=1 V=1' versions
+    is 'completed, canary,' history
+    refused 'shoal stack abort shop' deploy 2
+    has 'was aborted' shoal stack abort shop
+    soon is 1 seen
+
+    fail bad --canary 50%
+    says 'because shop_web has failed'
+    is 'V=1 V=1 V=1 V=1' versions
+    is "$(one_line "$before")" tasks -f desired-state=running shop_{web,worker,db}
+
+    DB=2 deploy 3 --canary 50%
+    shoal stack promote shop
+    is 'V=3 V=3 V=3 V=2' versions
+    soon is 3 seen
+    is 'completed, rolled back, rolled back, completed,' history
+}
+
+"$1"
