@@ -2,6 +2,7 @@
 
 use crate::claims::Budgets;
 use crate::consensus::{Consensus, ProposeError, WallClock};
+use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
 use crate::rules::{Failure, IdSource};
 use crate::store::{State, Store};
@@ -36,6 +37,8 @@ pub struct Context {
     pub netfeeds: NetFeeds,
     /// The feeds about volumes. They are served as long as the loops run.
     pub volume_feeds: VolumeFeeds,
+    /// What the requests of routes show. It is kept up as long as the loops run.
+    pub judgements: Judgements,
     /// The condition `quorum_lost`, while this manager has it. All others are in the store: `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// How much each node may still make this manager write.
@@ -64,6 +67,7 @@ impl Context {
             identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
             volume_feeds: VolumeFeeds::default(),
+            judgements: Judgements::default(),
             lost_quorum: watch::Sender::new(None),
             budgets: Budgets::default(),
             turns: Arc::default(),

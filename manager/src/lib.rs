@@ -39,6 +39,9 @@
 //!   (docs/explanations/task-model.md).
 //! * `loops::forecast` runs the loops on a copy of the store, to show a user what a change would do.
 //! * `loops::rebalancer` replaces one running task at a time, and stops none before its successor has proved itself.
+//! * `loops::judge` surveys the proxies while a release is judged or a route has failures, and `rules::judge` draws the
+//!   conclusions. These reach the orchestrator and the conditions through `judgements`, in memory. Only the sums behind a
+//!   verdict are stored.
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code therefore takes
 //!   these times from `State::heartbeats`.
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and registries through the
@@ -108,6 +111,7 @@ pub mod dispatcher;
 pub mod events;
 mod images;
 mod issuer;
+pub mod judgements;
 pub mod loops;
 pub mod manager;
 pub mod netfeed;

@@ -153,6 +153,8 @@ kinds! {
     RouteClosed = "route_closed",
     /// The cluster has read Traefik's labels since 0.1.0, and nobody has answered the list of what they open.
     RoutesUnreviewed = "routes_unreviewed",
+    /// A route of a service, or its canary, fails a large share of its requests.
+    RouteFailing = "route_failing",
 }
 
 impl ConditionKind {

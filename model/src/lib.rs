@@ -17,6 +17,7 @@
 //! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time zone, so every manager
 //!   computes the same times.
 //! * `template` expands the placeholders in a spec.
+//! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
 //! # What it never does
 //!
@@ -84,6 +85,7 @@ pub mod session;
 pub mod spec;
 pub mod stack;
 mod storage;
+pub mod survey;
 pub mod task;
 pub mod template;
 pub mod testing;

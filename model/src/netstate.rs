@@ -40,6 +40,8 @@ pub enum NetFeedRequest {
     Proxy(ProxyReport),
     /// The peers that do not answer this node's probes have changed. A feed begins with none.
     Suspects(BTreeSet<NodeId>),
+    /// The answer to a [`NetFeedMessage::Survey`]. `None`: no proxy runs that could give one.
+    Surveyed(Option<crate::survey::SurveyAnswer>),
 }
 
 /// A message of the network feed from the leader to the node.
@@ -51,6 +53,8 @@ pub enum NetFeedMessage {
     Confirmed { version: Version },
     /// Make a new WireGuard key.
     RotateKey,
+    /// Ask the proxy which requests fail. It is sent only from feature level 9 on.
+    Survey(crate::survey::Survey),
 }
 
 /// A change of a node's network state.

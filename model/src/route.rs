@@ -290,6 +290,11 @@ impl RouteSpec {
         Self { options, ..Self::new(key, 0) }
     }
 
+    /// Whether tasks answer the route's requests.
+    pub const fn leads_to_tasks(&self) -> bool {
+        self.port != 0 && self.options.redirect.is_none()
+    }
+
     /// Whether the route neither leads to a task nor redirects.
     pub fn is_closed(&self) -> bool {
         let options = &self.options;

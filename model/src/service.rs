@@ -74,6 +74,9 @@ pub struct UpdateStatus {
     pub awaits_start: bool,
     /// The update is held at a canary until the user promotes or aborts it.
     pub canary: Option<Canary>,
+    /// The numbers by which requests have failed the release, or promoted its canary.
+    #[serde(default, with = "crate::codec::Added::<9, 262>")]
+    pub score: Option<crate::survey::Score>,
 }
 
 /// A trial of a service's spec: a few tasks run it beside all those of the last completed version, and get only a share
@@ -107,6 +110,7 @@ impl UpdateStatus {
             held: false,
             awaits_start: false,
             canary: None,
+            score: None,
         }
     }
 
@@ -120,6 +124,7 @@ impl UpdateStatus {
             held: false,
             awaits_start: false,
             canary: None,
+            score: None,
         }
     }
 }

@@ -52,6 +52,12 @@ pub struct ServiceSpec {
     pub schedule: Option<Schedule>,
     /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
     pub update_deadline_ms: Option<u64>,
+    /// Requests neither roll an update back nor abort a canary.
+    #[serde(default, with = "crate::codec::Setting::<9, 260>")]
+    pub ignores_requests: bool,
+    /// A canary is promoted once it has served for this many milliseconds, if its requests are enough and no worse.
+    #[serde(default, with = "crate::codec::Setting::<9, 261>")]
+    pub promote_after_ms: Option<u64>,
     /// The leader chooses the replicas of [`Self::mode`].
     pub autoscale: Option<crate::autoscale::Autoscale>,
     /// The seconds between two looks at the tag of the image. A new digest starts an update.

@@ -40,6 +40,11 @@ fn root_alerts_tell_of_a_router_that_stays_closed() {
 }
 
 #[test]
+fn root_alerts_tell_of_a_route_that_fails_its_requests() {
+    story(1, "manager1 requests");
+}
+
+#[test]
 fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
     story(1, "manager1 alertmanager");
 }

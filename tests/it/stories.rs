@@ -123,6 +123,11 @@ fn root_a_canary_gets_its_share_of_the_routes_only_until_it_is_aborted_or_promot
 }
 
 #[test]
+fn root_requests_roll_an_update_back_and_abort_or_promote_a_canary() {
+    with_cluster(1, 1, async |test| tell(test, "judging", &[]).await);
+}
+
+#[test]
 fn root_a_locked_cluster_gets_new_keys_and_outlives_its_quorum() {
     story("keys");
 }

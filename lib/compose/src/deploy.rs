@@ -6,12 +6,12 @@ use crate::node::Node;
 use crate::report::suggestion;
 use crate::{container, read, volume_policy};
 use shoal_wire::docker::autoscale::Autoscale;
-use shoal_wire::docker::labels::SECONDS;
+use shoal_wire::docker::labels::{MILLISECONDS, SECONDS};
 use shoal_wire::docker::service::{
     EndpointMode, EndpointSpec, FailureAction, Global, Replicated, ReplicatedJob, ServiceMode,
     ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use shoal_wire::docker::settings::ServiceSettings;
+use shoal_wire::docker::settings::{Judge, ServiceSettings};
 use shoal_wire::docker::task_spec::{
     DiscreteResource, GenericResource, Limits, LogDriver, Placement, PlacementPreference, Platform,
     Reservations, ResourceRequirements, RestartCondition, RestartPolicy, TaskSpec,
@@ -64,6 +64,13 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
             devices: hardware.devices,
             autoscale: either(deploy.take("x-autoscale"), service.take("x-autoscale"), autoscale)
                 .unwrap_or_default(),
+            judge: either(deploy.take("x-judge"), service.take("x-judge"), judge)
+                .unwrap_or_default(),
+            promote_after_ms: either(
+                deploy.take("x-promote-after"),
+                service.take("x-promote-after"),
+                promote_after,
+            ),
             follow_image_seconds: either(
                 deploy.take("x-follow-image"),
                 service.take("x-follow-image"),
@@ -125,6 +132,18 @@ fn autoscale(node: &Node) -> Result<Autoscale> {
         Some("off") => Ok(Autoscale::default()),
         _ => volume_policy::settings(node, "replicas"),
     }
+}
+
+fn judge(node: &Node) -> Result<Judge> {
+    match node.text()? {
+        "on" | "true" => Ok(Judge::On),
+        "off" | "false" => Ok(Judge::Off),
+        _ => Err(node.expected("on or off")),
+    }
+}
+
+fn promote_after(node: &Node) -> Result<u64> {
+    (MILLISECONDS.parse)(node.text()?).ok_or_else(|| node.expected(MILLISECONDS.expected))
 }
 
 fn follow_image(node: &Node) -> Result<u32> {

@@ -4,11 +4,12 @@ use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::error::printable_bytes;
 use shoal_model::ingress::ProxyReport;
+use shoal_model::survey::SurveyAnswer;
 use std::collections::BTreeSet;
 
 const PROBLEM_BYTES_MAX: usize = 512;
 
-/// Keeps only the routes and tasks that exist. The numbers are only shown, and nothing is decided by them.
+/// Keeps only the routes and tasks that exist. The numbers are shown, and can begin a survey. They decide nothing.
 pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
     let ProxyReport { problem, mut routes, mut tasks } = report;
     routes.retain(|key, _| state.route(key).is_some());
@@ -18,6 +19,15 @@ pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
         routes,
         tasks,
     }
+}
+
+/// Keeps only the routes and services that exist, each with its fixed number of counts. These may be lies, so
+/// `rules::judge` wants the word of a second node wherever the cluster has one.
+pub(crate) fn survey_answer(state: &State, answer: SurveyAnswer) -> SurveyAnswer {
+    let SurveyAnswer { mut routes, mut services } = answer;
+    routes.retain(|key, _| state.route(key).is_some());
+    services.retain(|id, _| state.service(*id).is_some());
+    SurveyAnswer { routes, services }
 }
 
 /// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing is decided by it.

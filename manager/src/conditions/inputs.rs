@@ -1,6 +1,7 @@
 //! What the rules are given, and what they return.
 
 use crate::consensus::Member;
+use crate::rules::judge::Alarms;
 use crate::store::State;
 use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
 use shoal_model::error::printable;
@@ -21,6 +22,8 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
 pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) memory: &'a Memory,
+    /// The services that fail a large share of their requests.
+    pub(crate) failing: &'a Alarms,
     pub(crate) now: Timestamp,
 }
 

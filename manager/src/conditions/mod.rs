@@ -14,6 +14,7 @@ mod jobs;
 pub(crate) mod lost_quorum;
 mod rehearsals;
 mod replicas;
+mod requests;
 mod routes;
 mod services;
 mod volumes;

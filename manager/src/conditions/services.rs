@@ -26,6 +26,7 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         out_of_memory(inputs, &about, service),
         stuck_update(inputs, &about, service),
         rollback(inputs, &about, service).or_else(|| left_behind(inputs, &about, service)),
+        super::requests::failing(inputs, &about, service),
         stalled_automation(&about, service),
         second_writer(inputs, &about, service),
         super::routes::closed(inputs, &about, service),
@@ -156,7 +157,11 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
             format!("version {} of service `{}` was rolled back", failed.number, about.name);
         let cause = status.message.trim_start_matches("update rolled back: ");
         let command = format!("shoal svc ps --no-trunc {}", about.argument());
-        about.warning(Kind::UpdateRolledBack, &reason, &command).quoting(cause)
+        // Numbers are nobody's words, so alerts may have them.
+        let cause = status
+            .score
+            .map_or_else(|| Cause::Quoted(cause.to_owned()), |score| Cause::Own(score.to_string()));
+        about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command)
     })
 }
 

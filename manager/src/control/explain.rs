@@ -3,6 +3,7 @@
 use super::handler::{Call, Handler};
 use crate::loops::scheduler::{cluster_of, request_of};
 use crate::rules::crashes::{Account, Crashes};
+use crate::rules::judge::{REQUESTS_FOR_PROMOTION, Release};
 use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::task::serves;
 use crate::rules::volumes::failover;
@@ -11,6 +12,7 @@ use crate::store::{State, slot_of};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::spec::RestartCondition;
+use shoal_model::survey::Score;
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::time::human_duration;
 use shoal_model::{
@@ -18,6 +20,7 @@ use shoal_model::{
 };
 use shoal_scheduler::TaskRequest;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Maximum number of tasks that one answer explains; the summary counts them all.
 const TASKS_EXPLAINED_MAX: usize = 50;
@@ -30,11 +33,42 @@ impl Handler for ExplainService {
         let mut explanation = explain(state, service, context.clock.now());
         let placement = super::rebalance::explain(state, service, context.clock.now());
         let routes = super::route::explain(state, service, &context.netfeeds.traffic());
-        for line in placement.into_iter().chain(routes) {
+        let score = context.judgements.scores.borrow().get(&id).copied();
+        let requests = explain_requests(state, service, score, context.clock.now());
+        for line in placement.into_iter().chain(requests).chain(routes) {
             explanation.summary = format!("{}\n{line}", explanation.summary);
         }
         Ok(explanation)
     }
+}
+
+/// What the requests say about the release. `score` has the numbers so far, while the proxies are surveyed.
+fn explain_requests(
+    state: &State,
+    service: &Service,
+    score: Option<Score>,
+    now: Timestamp,
+) -> Option<String> {
+    let Some(release) = Release::of(state, service) else {
+        let status = service.update_status.as_ref()?;
+        let failed = status.state.is_rollback() || status.state.is_paused();
+        let outcome = if failed { "failed the last release" } else { "promoted the last canary" };
+        return Some(format!("requests have {outcome}: {}", status.score?));
+    };
+    let promotion = service.spec.promote_after_ms.map(Duration::from_millis);
+    let outlook = match (release.rules(service, now), promotion) {
+        (None, _) if service.spec.ignores_requests => {
+            "they decide nothing (--judge off)".to_owned()
+        }
+        (None, _) => "they decide nothing any more, this long after the release".to_owned(),
+        _ if !release.is_canary => "the update rolls back if the new one fails most".to_owned(),
+        (_, None) => "the canary is aborted if it fails clearly more".to_owned(),
+        (_, Some(wait)) => format!(
+            "the canary is aborted if it fails clearly more, and promoted if it is no worse after \
+             {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
+        ),
+    };
+    Some(format!("so far {}; {outlook}", score.unwrap_or_default()))
 }
 
 fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {

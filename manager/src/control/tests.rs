@@ -330,6 +330,7 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
             held: false,
             awaits_start: false,
             canary: None,
+            score: None,
         });
         let actions = vec![StoreAction::Update(Object::Service(Box::new(service)))];
         world.consensus.propose(actions)

@@ -173,7 +173,7 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
                 || format!("its automation has stalled: see `shoal svc explain {}`", new.spec.name);
             let reason =
                 reason.map(|note| if note.is_problem { stalled() } else { note.text.clone() });
-            let reason = reason.or_else(|| move_note(old, new));
+            let reason = reason.or_else(|| move_note(old, new)).or_else(|| verdict_note(old, new));
             event.attributes.extend(reason.clone().map(|text| ("reason".to_owned(), text)));
             let is_edited = old.spec != new.spec || old.spec_version != new.spec_version;
             (is_edited || reason.is_some(), service_facts(old), service_facts(new))
@@ -212,6 +212,13 @@ fn move_note(old: &Service, new: &Service) -> Option<String> {
         }
         Some(_) | None => None,
     }
+}
+
+/// Tells the numbers by which requests have just failed a release, or promoted a canary.
+fn verdict_note(old: &Service, new: &Service) -> Option<String> {
+    let before = old.update_status.as_ref()?.score;
+    let after = new.update_status.as_ref()?.score;
+    after.filter(|_| after != before).map(|score| score.to_string())
 }
 
 fn service_facts(service: &Service) -> Facts {

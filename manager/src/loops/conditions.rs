@@ -4,6 +4,8 @@
 //! each stored condition whose symptom it also finds, so the start time of that condition survives.
 
 use crate::conditions::{Finding, Inputs, Memory, derive, subjects};
+use crate::judgements::{Judgements, Subscription};
+use crate::rules::judge::Alarms;
 use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State};
@@ -33,6 +35,7 @@ pub(crate) struct ConditionLoop {
     /// Since when the findings differ from the store.
     differences: BTreeMap<(Subject, ConditionKind), Moment>,
     next_pass: Duration,
+    failing: Subscription<Alarms>,
 }
 
 impl ConditionLoop {
@@ -43,7 +46,13 @@ impl ConditionLoop {
             alarms: BTreeMap::new(),
             differences: BTreeMap::new(),
             next_pass: Duration::ZERO,
+            failing: Subscription::default(),
         }
+    }
+
+    /// Also stores the alarms about failing requests.
+    pub(crate) fn following(self, judgements: &Judgements) -> Self {
+        Self { failing: Subscription::to(&judgements.alarms), ..self }
     }
 
     fn look(&mut self, inputs: &Inputs<'_>, subject: Subject, now: Moment, pass: &mut Pass) {
@@ -107,6 +116,10 @@ fn rewording(stored: &Condition, mut found: Condition, now: Moment) -> Option<St
 impl Reconciler for ConditionLoop {
     const NAME: &'static str = "conditions";
 
+    fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
+        self.failing.changed()
+    }
+
     fn reset(&mut self, state: &State) {
         self.dirty.extend(subjects(state));
     }
@@ -149,6 +162,10 @@ impl Reconciler for ConditionLoop {
 
     fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
         let mut pass = Pass::default();
+        if let Some((before, after)) = self.failing.refresh().zip(self.failing.seen()) {
+            let services = before.services.keys().chain(after.services.keys());
+            self.dirty.extend(services.map(|id| Subject::Service(*id)));
+        }
         if now.elapsed < self.next_pass {
             pass.wake_after(self.next_pass - now.elapsed);
             return pass;
@@ -161,7 +178,8 @@ impl Reconciler for ConditionLoop {
         // Only the rules of the cluster as a whole read the memory.
         let memory =
             if due.contains(&Subject::Cluster) { (self.memory)() } else { Memory::default() };
-        let inputs = Inputs { state, memory: &memory, now: now.wall };
+        let failing = self.failing.seen().cloned().unwrap_or_default();
+        let inputs = Inputs { state, memory: &memory, failing: &failing, now: now.wall };
         due.into_iter().for_each(|subject| self.look(&inputs, subject, now, &mut pass));
         pass.wake_after = self.alarms.values().min().map(|at| at.saturating_sub(now.elapsed));
         pass

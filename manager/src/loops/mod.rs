@@ -11,6 +11,7 @@
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
 //! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and failover.
+//! * `judge` surveys the proxies. It alone writes no entry: two other loops read its `Judgements` from memory.
 //! * `conditions` stores what is wrong.
 //! * `slowdown` slows the heartbeats of a large cluster down.
 //! * `one_offs` clears away the tasks of `svc run` that have ended or were never started.
@@ -25,6 +26,7 @@ mod conditions;
 pub mod deployer;
 pub mod enforcer;
 pub(crate) mod forecast;
+mod judge;
 mod one_offs;
 pub mod orchestrator;
 pub mod reaper;
@@ -49,7 +51,10 @@ use tokio::task::JoinSet;
 /// Runs all loops until they are cancelled or this manager stops. The caller makes sure that this manager leads.
 pub async fn run_all(context: Context) {
     let mut loops = JoinSet::new();
-    loops.spawn(runner::run(context.clone(), orchestrator::Orchestrator::default()).boxed());
+    let judge = judge::JudgeLoop::new(context.netfeeds.clone(), context.judgements.clone());
+    loops.spawn(runner::run(context.clone(), judge).boxed());
+    let orchestrator = orchestrator::Orchestrator::following(&context.judgements);
+    loops.spawn(runner::run(context.clone(), orchestrator).boxed());
     loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
@@ -67,7 +72,8 @@ pub async fn run_all(context: Context) {
     let consensus = context.consensus.clone();
     let netfeeds = context.netfeeds.clone();
     let memory = move || Memory { members: consensus.members(), suspects: netfeeds.suspects() };
-    loops.spawn(runner::run(context.clone(), conditions::ConditionLoop::new(memory)).boxed());
+    let conditions = conditions::ConditionLoop::new(memory).following(&context.judgements);
+    loops.spawn(runner::run(context.clone(), conditions).boxed());
     while let Some(ended) = loops.join_next().await {
         // A loop that panicked must not leave a leader that looks alive and does half of its work.
         if let Err(err) = ended

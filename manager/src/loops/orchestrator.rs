@@ -5,6 +5,8 @@
 //! place would fill it twice.
 
 use super::silence::Silence;
+use crate::judgements::{Judgements, Subscription};
+use crate::rules::judge::{Verdict, Verdicts};
 use crate::rules::orchestrator::plan_service;
 use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
@@ -30,9 +32,15 @@ pub struct Orchestrator {
     /// When the loop began, last stalled, or saw the wall clock jump forward, by its own clock.
     jumped_at: Duration,
     ignores_deadlines: bool,
+    verdicts: Subscription<Verdicts>,
 }
 
 impl Orchestrator {
+    /// An orchestrator that follows the verdicts on requests. The default one judges no release.
+    pub(crate) fn following(judgements: &Judgements) -> Self {
+        Self { verdicts: Subscription::to(&judgements.verdicts), ..Self::default() }
+    }
+
     /// For a forecast, which is to show where an update gets stuck, and not what its deadline does afterwards.
     pub(crate) fn without_deadlines() -> Self {
         Self { ignores_deadlines: true, ..Self::default() }
@@ -80,6 +88,10 @@ impl Orchestrator {
 impl Reconciler for Orchestrator {
     const NAME: &'static str = "orchestrator";
 
+    fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
+        self.verdicts.changed()
+    }
+
     fn reset(&mut self, state: &State) {
         self.dirty = state.services().map(|service| service.id).collect();
     }
@@ -105,6 +117,9 @@ impl Reconciler for Orchestrator {
         let down_for = self.silence.watch(state, now.elapsed);
         let steady_for = (!self.ignores_deadlines).then(|| self.watch_clock(now));
         let mut dirty = std::mem::take(&mut self.dirty);
+        if let Some((before, after)) = self.verdicts.refresh().zip(self.verdicts.seen()) {
+            dirty.extend(after.keys().filter(|id| before.get(id) != after.get(id)));
+        }
         let due = |at: &Duration| *at <= now.elapsed;
         dirty.extend(self.alarms.iter().filter(|(_, at)| due(at)).map(|(id, _)| *id));
         let mut pass = Pass::default();
@@ -113,7 +128,10 @@ impl Reconciler for Orchestrator {
             let Some(service) = state.service(id) else {
                 continue;
             };
-            let own = plan_service(state, service, now, steady_for, &down_for, ids);
+            let verdict =
+                self.verdicts.seen().map(|all| Verdict::on(state, service, now.wall, all));
+            let verdict = verdict.unwrap_or(Verdict::NoObjection);
+            let own = plan_service(state, service, now, steady_for, &down_for, verdict, ids);
             pass.actions.extend(own.actions);
             if let Some(wait) = own.wake_after {
                 self.alarms.insert(id, now.elapsed.saturating_add(wait));

@@ -6,12 +6,14 @@
 //! * `records`: pure conversion of stored objects into records for nodes.
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
 //! * `ingress`: the records for proxies, pure. `traffic`: what proxies have counted.
+//! * `inbox`: what proxies have said about failing requests.
 //! * `rotation`: when nodes make new keys, pure.
 //! * `term`: the feeds of one leadership, and what they have applied.
 //! * `stream`: one node's feed.
 
 pub mod catalogue;
 mod count;
+mod inbox;
 mod ingress;
 mod records;
 mod rotation;
@@ -34,13 +36,18 @@ use crate::store::{State, Store};
 use parking_lot::Mutex;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::survey::Survey;
 use shoal_model::{NodeId, Version};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
+
+/// The feeds of a new term begin at about the same time as its loops, which look for them this often.
+const TERM_PERIOD: Duration = Duration::from_secs(1);
 
 /// The feeds of this manager, while it leads. Clones share it.
 #[derive(Clone, Default)]
@@ -123,6 +130,28 @@ impl NetFeeds {
     /// What the proxies of all connected nodes have counted; nothing while this manager does not lead.
     pub fn traffic(&self) -> Traffic {
         self.term().map(|term| term.traffic()).unwrap_or_default()
+    }
+
+    /// Sends `survey` to all connected ingress nodes. The cluster must have feature level 9.
+    pub(crate) fn survey(&self, survey: Survey) {
+        if let Some(term) = self.term() {
+            term.survey(&Arc::new(survey));
+        }
+    }
+
+    /// The answers to surveys, and the failures of routes, since the last call.
+    pub(crate) fn take_news(&self) -> inbox::News {
+        self.term().map(|term| term.inbox.take()).unwrap_or_default()
+    }
+
+    /// Returns when a proxy has reported that a route has failed requests.
+    pub(crate) async fn failures_reported(&self) {
+        loop {
+            match self.term() {
+                Some(term) => return term.inbox.has_failures.notified().await,
+                None => tokio::time::sleep(TERM_PERIOD).await,
+            }
+        }
     }
 
     /// For each connected node, the peers that do not answer its probes; nothing while this manager does not lead.

@@ -77,6 +77,7 @@ impl Active {
                     }
                     Some(NetFeedRequest::Proxy(report)) => self.term.reported(self.node_id, self.id, report),
                     Some(NetFeedRequest::Suspects(peers)) => self.term.suspected(self.node_id, self.id, peers),
+                    Some(NetFeedRequest::Surveyed(answer)) => self.term.surveyed(self.node_id, answer),
                     Some(NetFeedRequest::Hello) => return Err(FeedError::Protocol),
                     None => return Ok(()),
                 },
@@ -109,6 +110,9 @@ impl Active {
         }
         if let Some(version) = batch.confirmed {
             self.send(&NetFeedMessage::Confirmed { version }).await?;
+        }
+        if let Some(survey) = batch.survey {
+            self.send(&NetFeedMessage::Survey(Arc::unwrap_or_clone(survey))).await?;
         }
         if batch.rotate_key {
             self.send(&NetFeedMessage::RotateKey).await?;

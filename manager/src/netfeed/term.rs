@@ -1,9 +1,10 @@
 //! The feeds of one leadership term: the updates that each node has received and applied.
 
 use super::catalogue::{Catalogue, Differences, Topic, dirty};
+use super::inbox::Inbox;
 use super::rotation::Schedule;
 use super::traffic::{NodeTraffic, Traffic};
-use crate::claims::{proxy_report, suspects};
+use crate::claims::{proxy_report, survey_answer, suspects};
 use crate::consensus::WallClock;
 use crate::store::{ChangeBatch, State, Store, WatchItem, Watcher};
 use parking_lot::{Mutex, MutexGuard};
@@ -11,6 +12,7 @@ use shoal_model::command::ObjectKey;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::{NetChange, NetKey, NetRecord};
+use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{NodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,6 +54,7 @@ pub(crate) struct FeedTerm {
     store: Store,
     leases: Arc<dyn Leases>,
     inner: Mutex<Inner>,
+    pub(super) inbox: Inbox,
     /// Counts up whenever more may be confirmed than before.
     progress: watch::Sender<u64>,
     cancel: CancellationToken,
@@ -91,6 +94,7 @@ struct Pending {
     complete: bool,
     confirmed: Option<Version>,
     rotate_key: bool,
+    survey: Option<Arc<Survey>>,
 }
 
 /// The next item that a stream sends.
@@ -98,6 +102,7 @@ pub(super) struct FeedBatch {
     pub(super) update: Option<Update>,
     pub(super) confirmed: Option<Version>,
     pub(super) rotate_key: bool,
+    pub(super) survey: Option<Arc<Survey>>,
 }
 
 /// A new state of a node.
@@ -264,7 +269,14 @@ impl FeedTerm {
     pub(super) fn new(store: Store, leases: Arc<dyn Leases>, cancel: CancellationToken) -> Self {
         let mut inner = Inner::default();
         inner.start_over(&store.view());
-        Self { store, leases, inner: Mutex::new(inner), progress: watch::Sender::new(0), cancel }
+        Self {
+            store,
+            leases,
+            inner: Mutex::new(inner),
+            inbox: Inbox::default(),
+            progress: watch::Sender::new(0),
+            cancel,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -395,7 +407,12 @@ impl FeedTerm {
                     .collect(),
             })
         };
-        Some(FeedBatch { update, confirmed: pending.confirmed, rotate_key: pending.rotate_key })
+        Some(FeedBatch {
+            update,
+            confirmed: pending.confirmed,
+            rotate_key: pending.rotate_key,
+            survey: pending.survey,
+        })
     }
 
     /// The node has applied a version. False: a newer feed has taken the place of this one.
@@ -424,8 +441,27 @@ impl FeedTerm {
         let report = proxy_report(&state, report);
         if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
             let last = feed.traffic.take();
+            if let Some(last) = &last {
+                self.inbox.add_failures(last.failures_until(&report));
+            }
             let exists = |id| state.task(id).is_some();
             feed.traffic = Some(NodeTraffic::after(last, report, exists, Instant::now()));
+        }
+    }
+
+    pub(super) fn survey(&self, survey: &Arc<Survey>) {
+        let Inner { feeds, catalogue, .. } = &mut *self.lock();
+        for (_, feed) in feeds.iter_mut().filter(|(node_id, _)| catalogue.has_proxy(**node_id)) {
+            feed.pending.survey = Some(Arc::clone(survey));
+            feed.wake.notify_one();
+        }
+    }
+
+    /// Keeps a node's answer to a survey, if it was told to run a proxy.
+    pub(super) fn surveyed(&self, node_id: NodeId, answer: Option<SurveyAnswer>) {
+        if self.lock().catalogue.has_proxy(node_id) {
+            let state = self.store.view();
+            self.inbox.add_answer(node_id, answer.map(|answer| survey_answer(&state, answer)));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD, TaskCounters};
 use shoal_model::route::RouteKey;
+use shoal_model::survey::Counts;
 use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -47,6 +48,18 @@ impl NodeTraffic {
             report.tasks.entry(*id).or_insert(*counted);
         }
         Self { report, at: now, earlier: last.map(|last| last.report.routes) }
+    }
+
+    /// The requests between this report and the `next`, of the routes that have failed some.
+    pub(super) fn failures_until(&self, next: &ProxyReport) -> Vec<(RouteKey, Counts)> {
+        let failures = next.routes.iter().filter_map(|(key, counted)| {
+            let before = self.report.routes.get(key).copied().unwrap_or_default();
+            let sent = counted.requests.saturating_sub(before.requests);
+            let failed = counted.errors.saturating_sub(before.errors);
+            let served = sent.saturating_sub(failed);
+            (failed > 0).then(|| (key.clone(), Counts { sent, served, failed }))
+        });
+        failures.collect()
     }
 
     /// A node looks once in each period and reports only changes, so silence means that no request came.

@@ -10,6 +10,7 @@
 //! * `deployment` has the steps of a stack's deployment, and their order.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
+//! * `judge` says whether requests speak against a version, and whether a route fails.
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
@@ -27,6 +28,7 @@ pub(crate) mod expansion;
 mod failure;
 pub(crate) mod guards;
 mod ids;
+pub(crate) mod judge;
 pub(crate) mod labels;
 pub(crate) mod network;
 pub(crate) mod one_off;

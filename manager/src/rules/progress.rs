@@ -1,5 +1,6 @@
 //! Whether a service has converged. Clients show this verdict, and deployments wait for it. Pure.
 
+use super::judge::Verdict;
 use super::orchestrator::plan_service;
 use super::task::in_rotation;
 use super::volumes::nested;
@@ -194,7 +195,9 @@ fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
         }
     }
     let now = Moment { wall, elapsed: Duration::ZERO };
-    plan_service(state, service, now, None, &BTreeMap::new(), &UnusedIds).actions.is_empty()
+    plan_service(state, service, now, None, &BTreeMap::new(), Verdict::NoObjection, &UnusedIds)
+        .actions
+        .is_empty()
 }
 
 fn last_failure(state: &State, service: &Service) -> Option<TaskFailure> {

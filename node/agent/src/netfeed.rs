@@ -15,6 +15,7 @@ use shoal_model::Version;
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
+use shoal_model::survey::SurveyAnswer;
 use shoal_transport::feed::{Feed, follow_leader};
 use shoal_transport::{Connector, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
@@ -176,6 +177,7 @@ impl Feed for FeedLoop {
             whole: false,
             waiting: false,
             applying: None,
+            surveying: None,
             undrained: None,
             draining: None,
             failures: 0,
@@ -193,6 +195,10 @@ impl Feed for FeedLoop {
                 next = &mut report, if has_proxy => {
                     feed.send(&NetFeedRequest::Proxy(next.clone())).await?;
                     report.set(next_report(feed.sink, Some(next)));
+                }
+                answer = finished(&mut feed.surveying) => {
+                    feed.surveying = None;
+                    feed.send(&NetFeedRequest::Surveyed(answer)).await?;
                 }
                 peers = &mut suspects => {
                     feed.send(&NetFeedRequest::Suspects(peers.clone())).await?;
@@ -246,6 +252,7 @@ struct OpenFeed<'a> {
     waiting: bool,
     /// One state at a time: updates that arrive in the meantime are applied together.
     applying: Option<BoxFuture<'a, Result<Version, SinkError>>>,
+    surveying: Option<BoxFuture<'a, Option<SurveyAnswer>>>,
     /// A version that is in force, and waits for its turn in `draining`.
     undrained: Option<Version>,
     /// Yields a version once it may be acknowledged to the leader. Later states are applied in the meantime.
@@ -266,6 +273,11 @@ impl OpenFeed<'_> {
         match message {
             NetFeedMessage::Update(update) => self.update(update)?,
             NetFeedMessage::Confirmed { version } => self.sink.confirmed(version).await,
+            NetFeedMessage::Survey(survey) => {
+                // A proxy that is still busy with the last survey skips this one. The next is soon to come.
+                let sink = self.sink;
+                self.surveying.get_or_insert_with(|| sink.survey(survey));
+            }
             NetFeedMessage::RotateKey => {
                 if let Err(err) = self.sink.rotate_key().await {
                     warn!(err = %err, "failed to generate a new WireGuard key");

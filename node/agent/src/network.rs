@@ -4,6 +4,7 @@ use crate::saved_network::SavedNetwork;
 use async_trait::async_trait;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::NetState;
+use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{NodeId, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,6 +34,11 @@ pub trait NetworkSink: Send + Sync + 'static {
 
     /// The state of the node's proxy; `None` if it runs none.
     async fn proxy_report(&self) -> Option<ProxyReport> {
+        None
+    }
+
+    /// The answer of the node's proxy to the leader's survey; `None` if it runs none.
+    async fn survey(&self, _survey: Survey) -> Option<SurveyAnswer> {
         None
     }
 

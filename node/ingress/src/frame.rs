@@ -18,6 +18,8 @@ pub(crate) const ROOT: &str = "proxy.root";
 pub(crate) const STATE: u8 = 1;
 /// Reply with the encoded `ProxyCounters`.
 pub(crate) const COUNTERS: u8 = 2;
+/// The body is an encoded `Survey`. Reply with the encoded `SurveyAnswer`. A proxy of 0.1.0 does not know this request.
+pub(crate) const SURVEY: u8 = 6;
 /// Close the listeners, and exit when the open connections have ended.
 pub(crate) const DRAIN: u8 = 3;
 /// Reply with one byte: 1 if a request is still in a task that a state has removed, and otherwise 0.
@@ -101,5 +103,6 @@ mod tests {
         );
         assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
         assert!(Frame::read(&mut &bytes[..], 1).await.is_err());
+        assert_eq!(SURVEY, 6);
     }
 }

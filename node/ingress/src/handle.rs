@@ -2,7 +2,7 @@
 
 use crate::frame::{
     BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, OUTDATED, PORT_TAKEN, REPLY_BYTES_MAX, ROOT, SOCKET,
-    STATE,
+    STATE, SURVEY,
 };
 use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use shoal_backoff::Backoff;
 use shoal_model::codec;
 use shoal_model::ingress::{IngressState, ProxyCounters};
+use shoal_model::survey::{Survey, SurveyAnswer};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -73,6 +74,7 @@ pub struct ProxyHandle {
 
 enum Call {
     Apply(Arc<IngressState>, oneshot::Sender<Result<(), ProxyError>>),
+    Survey(Survey, oneshot::Sender<Option<SurveyAnswer>>),
     Counters(oneshot::Sender<Option<ProxyCounters>>),
     IsBusy(oneshot::Sender<bool>),
 }
@@ -114,6 +116,11 @@ impl ProxyHandle {
         drop(self.apply(Arc::default()).await);
     }
 
+    /// The proxy's answer to the leader's survey, if one is running that knows surveys. Trust none of it.
+    pub async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
+        self.call(|reply| Call::Survey(survey, reply)).await.flatten()
+    }
+
     /// What the proxy has counted since it started, if one is running. It faces the internet: trust none of it.
     pub async fn counters(&self) -> Option<ProxyCounters> {
         self.call(Call::Counters).await.flatten()
@@ -153,6 +160,7 @@ impl Link {
                         self.wanted = Some(state);
                         drop(reply.send(self.reconcile().await));
                     }
+                    Some(Call::Survey(survey, reply)) => drop(reply.send(self.survey(&survey).await)),
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
                     Some(Call::IsBusy(reply)) => reply.send(self.is_busy().await).unwrap_or_default(),
                     None => return,
@@ -210,6 +218,13 @@ impl Link {
         let root = self.options.run_root.join(ROOT);
         let dismiss = move || orphans::find(&root).into_iter().for_each(Orphan::dismiss);
         shoal_spawn::spawn_blocking(dismiss).await.map_err(|_| ProxyError::Stopping)
+    }
+
+    async fn survey(&mut self, survey: &Survey) -> Option<SurveyAnswer> {
+        self.connect().await.ok().filter(|is_running| *is_running)?;
+        let request = Frame { kind: SURVEY, body: codec::encode(survey).ok()? };
+        let body = self.ask(&request).await.ok()?;
+        codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(answer, _)| answer)
     }
 
     /// A keeper that does not answer may have a busy proxy.

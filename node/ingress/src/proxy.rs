@@ -1,7 +1,7 @@
 //! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the keeper sends.
 
 use crate::confine::{close_inherited, confine, set_apart};
-use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, STATE, STOP_TIMEOUT};
+use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, STATE, STOP_TIMEOUT, SURVEY};
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
 use shoal_model::ingress::IngressState;
@@ -132,6 +132,10 @@ impl Control {
             STATE => self.apply(&codec::decode(&request.body).map_err(io::Error::other)?)?,
             COUNTERS => body = codec::encode(&self.proxy.counters()).map_err(io::Error::other)?,
             BUSY => body.push((Arc::strong_count(&self.removals) > 1).into()),
+            SURVEY => {
+                let survey = codec::decode(&request.body).map_err(io::Error::other)?;
+                body = codec::encode(&self.proxy.survey(&survey)).map_err(io::Error::other)?;
+            }
             DRAIN => {
                 self.is_accepting = false;
                 let stopped = self.proxy.stop();

@@ -3,6 +3,7 @@
 use crate::limits::Limits;
 use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
 use crate::login::{self, Binding, Login};
+use crate::meter::Origin;
 use crate::service::Target;
 use crate::task::{Lease, Task};
 use crate::upload::{Progress, Upload};
@@ -29,6 +30,8 @@ pub(crate) struct Exchange<'a> {
     /// Where the request's route leads by now. It is asked only when no task is left to try.
     pub(crate) present_target: &'a (dyn Fn() -> Option<Target> + Sync),
     pub(crate) is_http2: bool,
+    /// `None` for a question to another service, which says nothing about a version.
+    pub(crate) origin: Option<Origin>,
     pub(crate) sticky: Option<&'a [u8]>,
     /// `None` unless all requests of the client's connection are one client's.
     pub(crate) login: Option<&'a Login>,
@@ -62,10 +65,12 @@ impl Exchange<'_> {
             } else {
                 self.limits.unacknowledged
             }));
+            let attempt = lease.task.meter.begin(self.origin);
             let sent = self.answer(&mut link, request, progress.as_deref()).await;
             let mut error = match sent {
                 Some(Ok(response)) => {
                     lease.task.count(response.status().is_server_error());
+                    attempt.end(response.status().is_server_error());
                     // A download can't be repeated, and must outlast a short loss of packets.
                     let length = response.body().size_hint().exact();
                     if length.is_none_or(|length| length > BUFFER_BYTES as u64)
@@ -83,6 +88,7 @@ impl Exchange<'_> {
                 return Err(*refusal);
             }
             let Some(error) = &mut error else {
+                attempt.end(true);
                 lease.task.count(true);
                 return Err(StatusCode::GATEWAY_TIMEOUT);
             };
@@ -93,6 +99,7 @@ impl Exchange<'_> {
             spare = error.take_message().filter(|_| sendings < SENDINGS_MAX).or(spare);
             // A task may close an idle connection at any time, which is no fault.
             if spare.is_none() || is_silent || !is_reused {
+                attempt.end(true);
                 lease.task.count(true);
                 tried.push(Arc::clone(&lease.task));
             }
@@ -137,6 +144,7 @@ impl Exchange<'_> {
                 let _paused = Box::pin(timeout(PAUSE, self.target.service.changed())).await;
                 continue;
             };
+            let was_avoided = lease.task.is_avoided(kind.port);
             let connecting = Link::connect((lease.task.address, kind.port).into(), kind);
             // Boxed, so that the future of every request is not as large as this rare one.
             match Box::pin(timeout(self.limits.connect, connecting)).await {
@@ -144,6 +152,10 @@ impl Exchange<'_> {
                 Ok(Err(error)) if is_local(&error) => {}
                 Ok(Err(_)) => lease.task.avoid(kind.port, AVOID_REFUSING),
                 Err(_) => lease.task.avoid(kind.port, AVOID_SILENT),
+            }
+            // A request that is held tries again and again, and must not count each time.
+            if !was_avoided && lease.task.is_avoided(kind.port) {
+                lease.task.meter.begin(self.origin).end(true);
             }
             tried.push(Arc::clone(&lease.task));
         }

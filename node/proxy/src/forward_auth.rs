@@ -52,8 +52,15 @@ pub(crate) async fn ask(
     headers.insert("x-forwarded-method", text(head.method.to_string()));
     headers.insert("x-forwarded-uri", text(head.uri.to_string()));
     let target = authority.target();
-    let exchange =
-        Exchange { target, present_target, is_http2: false, sticky: None, login: None, limits };
+    let exchange = Exchange {
+        target,
+        present_target,
+        is_http2: false,
+        origin: None,
+        sticky: None,
+        login: None,
+        limits,
+    };
     let (answer, lease) = exchange.run(question).await?;
     if !answer.status().is_success() {
         return reply::relayed(answer, lease).map(Some);

@@ -12,6 +12,7 @@
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
 //! * `service` chooses a task. `exchange` sends it the request, and repeats a request where that is safe.
 //! * `limits` has all bounds.
+//! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
 //!
 //! # What it never does
 //!
@@ -34,15 +35,18 @@ mod limits;
 mod link;
 mod listener;
 mod login;
+mod meter;
 mod password;
 pub mod path;
 pub mod preamble;
+mod probe;
 mod redirect;
 mod reply;
 mod request;
 pub mod router;
 mod service;
 mod shared;
+mod survey;
 mod table;
 mod task;
 mod tls;
@@ -55,6 +59,7 @@ use limits::Places;
 use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::ingress::{IngressState, ProxyCounters};
+use shoal_model::survey::{Survey, SurveyAnswer};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -86,6 +91,7 @@ pub struct Proxy {
     certificates: Arc<tls::Certificates>,
     /// Keeps two calls of `apply` apart.
     applying: Arc<Mutex<()>>,
+    surveys: Arc<Mutex<survey::Surveys>>,
 }
 
 impl Proxy {
@@ -100,7 +106,12 @@ impl Proxy {
             limits,
             log,
         };
-        Self { shared: Arc::new(shared), certificates: Arc::default(), applying: Arc::default() }
+        Self {
+            shared: Arc::new(shared),
+            certificates: Arc::default(),
+            applying: Arc::default(),
+            surveys: Arc::default(),
+        }
     }
 
     /// Every request that begins after this call follows `state`.
@@ -137,6 +148,14 @@ impl Proxy {
             tls,
             is_stopping,
         )));
+    }
+
+    /// Returns what was counted since the last survey, counts what this one names, and begins its probes.
+    ///
+    /// # Panics
+    /// Outside of a runtime.
+    pub fn survey(&self, survey: &Survey) -> SurveyAnswer {
+        self.surveys.lock().answer(&self.shared.table(), survey)
     }
 
     /// Stops accepting, and asks clients to leave after their requests. The result ends with the last connection. A

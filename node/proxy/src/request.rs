@@ -3,6 +3,7 @@
 use crate::access_log::Entry;
 use crate::exchange::Exchange;
 use crate::headers::{self, Client, is_in, text};
+use crate::meter::Origin;
 use crate::reply::{self, Content, Reply, Ticket};
 use crate::router::{Found, host_name};
 use crate::shared::Connection;
@@ -34,10 +35,16 @@ pub(crate) async fn handle(
     let upgrade_request = UpgradeRequest::of(&mut request);
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
-            let passage = Passage { connection: &connection, route: &route, client };
+            let origin = Origin::visitor(client.address, request.uri().path());
+            let passage = Passage { connection: &connection, route: &route, origin, client };
             let mut response =
                 passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
             set_headers(&route, &mut response);
+            let has_failed = response.status().is_server_error();
+            // The proxy's own redirects and refusals don't show that a site works.
+            if has_failed || !matches!(response.body(), Content::Own(_)) {
+                route.meter.begin(Some(origin)).end(has_failed);
+            }
             route.count(response.status(), started.elapsed());
             response
         }
@@ -143,6 +150,7 @@ fn set_headers(route: &Route, response: &mut Response<Content>) {
 struct Passage<'a> {
     connection: &'a Arc<Connection>,
     route: &'a Route,
+    origin: Origin,
     client: Client,
 }
 
@@ -190,10 +198,12 @@ impl Passage<'_> {
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
         let (request, is_http2) = self.outgoing(head, body, upgrade_request.as_ref())?;
+        self.route.service.visit();
         let exchange = Exchange {
             target: self.route.target(),
             present_target: &|| Some(shared.table().successor(self.route)?.target()),
             is_http2,
+            origin: Some(self.origin),
             sticky: sticky.as_deref(),
             // A trusted proxy sends the requests of many clients over one connection.
             login: self.connection.place.address().map(|_| &self.connection.login),

@@ -1,11 +1,16 @@
 //! The tasks of one service, and the choice among them.
 
 use crate::task::{Lease, Task};
+use parking_lot::Mutex;
 use shoal_model::ingress::Backends;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
+
+/// A service that has had no request for this long is quiet, and its updates wait for none.
+const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// Lives for as long as the service is in the state, so a request that is held sees new tasks.
 #[derive(Default)]
@@ -13,6 +18,7 @@ pub(crate) struct Service {
     members: watch::Sender<Members>,
     requests: AtomicUsize,
     turns: [AtomicUsize; 2],
+    visited_at: Mutex<Option<Instant>>,
 }
 
 /// Where a request is sent.
@@ -56,6 +62,15 @@ impl Service {
 
     pub(crate) fn tasks(&self) -> Vec<Arc<Task>> {
         self.members.borrow().groups.concat()
+    }
+
+    /// Notes that a visitor's request is on its way to a task.
+    pub(crate) fn visit(&self) {
+        *self.visited_at.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn is_visited(&self) -> bool {
+        self.visited_at.lock().is_some_and(|at| at.elapsed() < QUIET_AFTER)
     }
 
     /// Waits for the next change of the tasks.
@@ -102,7 +117,6 @@ mod tests {
     use super::*;
     use shoal_model::TaskId;
     use shoal_model::ingress::Backend;
-    use std::time::Duration;
 
     /// Task 2 is the canary.
     fn backends(ids: &[u128]) -> Backends {

@@ -1,6 +1,7 @@
 //! An [`IngressState`] in the form that requests use. A new table shares with the old one all that has not changed.
 
 use crate::headers::is_forgeable;
+use crate::meter::MeterSlot;
 use crate::password::Users;
 use crate::redirect::Redirects;
 use crate::router::{Matching, Router};
@@ -41,6 +42,7 @@ pub(crate) struct Route {
     pub(crate) login_headers: Vec<HeaderName>,
     /// `None` if they can't be compiled: nobody is admitted.
     pub(crate) redirects: Option<Redirects>,
+    pub(crate) meter: MeterSlot,
     counters: Arc<Mutex<RouteCounters>>,
     problems: Vec<String>,
 }
@@ -115,6 +117,14 @@ impl Table {
         gone.flat_map(|(_, service)| service.update(&Backends::default())).collect()
     }
 
+    pub(crate) fn route_of(&self, key: &RouteKey) -> Option<&Arc<Route>> {
+        self.routes.get(key)
+    }
+
+    pub(crate) fn service_of(&self, id: ServiceId) -> Option<&Arc<Service>> {
+        self.services.get(&id)
+    }
+
     /// The route that replaces `old`, a route of an earlier table. `None` if its guards have changed, because a request
     /// that passed the old ones must not use it.
     pub(crate) fn successor(&self, old: &Route) -> Option<Arc<Route>> {
@@ -154,6 +164,7 @@ impl Table {
             response_headers,
             login_headers: Vec::new(),
             redirects: Redirects::compile(&source.options.labels.redirects),
+            meter: MeterSlot::default(),
             counters,
             problems,
         }

@@ -1,6 +1,7 @@
 //! One backend: its requests, its idle connections, and whether it can be reached.
 
 use crate::link::{Kind, Link};
+use crate::meter::MeterSlot;
 use parking_lot::Mutex;
 use shoal_model::TaskId;
 use shoal_model::ingress::{Backend, TaskCounters};
@@ -23,6 +24,7 @@ pub(crate) struct Task {
     pub(crate) address: IpAddr,
     /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
     pub(crate) token: String,
+    pub(crate) meter: MeterSlot,
     active: AtomicU64,
     requests: AtomicU64,
     errors: AtomicU64,
@@ -48,6 +50,7 @@ impl Task {
             id: backend.task_id,
             address: backend.addr,
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
+            meter: MeterSlot::default(),
             active: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             errors: AtomicU64::new(0),
@@ -91,6 +94,10 @@ impl Task {
     pub(crate) fn remove(&self) {
         self.is_removed.store(true, SeqCst);
         self.pool.lock().idle.clear();
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_removed.load(SeqCst)
     }
 
     /// Waits until a removed task has no request left.

@@ -2,6 +2,7 @@
 # Conditions are provoked and mended, and a real server receives both ends. The first argument names the host of that
 # server, and the others the parts to play.
 . "${0%/*}/prelude.sh"
+. "${0%/*}/failing_site.sh"
 
 started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal status; shoal alert ls; tail -n 40 *.alerts server.err; } >&2
@@ -244,6 +245,17 @@ labels() {
     began route_closed site
     update --label-add traefik.enable=true site
     ended route_closed site
+}
+
+requests() {
+    open_shop
+    begin_visits manager1 /
+    shoal svc exec shop touch /tmp/down
+    began route_failing shop
+    refused 'fails most of its requests' shoal status
+    end_visits
+    shoal svc exec shop rm /tmp/down
+    ended route_failing shop
 }
 
 volumes() {

@@ -411,7 +411,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long)]
     pub(crate) rollback: bool,
     /// Start the new version beside the old one, send it this share of the routes' requests (e.g.
-    /// 10%), and wait for `rollout promote` or `rollout abort`
+    /// 10%), until it is promoted or aborted, by you or by its requests
     #[arg(long, value_name = "PERCENT", value_parser = percent, conflicts_with_all = ["rollback", "plan"])]
     pub(crate) canary: Option<u8>,
     /// Add or update an environment variable

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
-use shoal_wire::docker::settings::{OnPartition, Overlap, Rebalance};
+use shoal_wire::docker::settings::{Judge, OnPartition, Overlap, Rebalance};
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct SettingFlags {
@@ -30,6 +30,14 @@ pub(crate) struct SettingFlags {
     /// Fail an update that makes no progress for this long (default 10m, 0 to disable)
     #[arg(long, value_name = "DURATION")]
     pub(crate) update_deadline: Option<String>,
+    /// Abort a canary, and roll an update back, when the new version fails requests that the old
+    /// one serves: on (default) or off
+    #[arg(long, value_name = "MODE")]
+    pub(crate) judge: Option<Judge>,
+    /// Promote a canary after this long, if it has had enough requests and fails no more than the
+    /// stable version (e.g. 10m; off to disable)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) promote_after: Option<String>,
     /// What a node that loses contact with the managers does with the tasks: keep them (default),
     /// or stop them after 10s, so that a slot never runs twice
     #[arg(long, value_parser = PossibleValuesParser::new(["stop", "keep"]).try_map(|it| it.parse::<OnPartition>()))]

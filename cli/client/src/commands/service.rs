@@ -340,7 +340,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         let name = &args.service;
         eprintln!(
             "The canary gets {percent}% of the requests. Compare the versions with `shoal svc ps {name}`,\n\
-             then use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`."
+             then use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`.\n\
+             `shoal svc explain {name}` says what its requests decide by themselves."
         );
     }
     Ok(())

@@ -25,6 +25,8 @@ impl SettingFlags {
         switch(&mut to.rebalance_after_ms, "--rebalance-after", after, MILLISECONDS)?;
         let deadline = read("--update-deadline", &self.update_deadline, MILLISECONDS_OR_ZERO)?;
         set(&mut to.update_deadline_ms, deadline);
+        set(&mut to.judge, self.judge);
+        switch(&mut to.promote_after_ms, "--promote-after", &self.promote_after, MILLISECONDS)?;
         match read("--sticky", &self.sticky, MILLISECONDS_OR_ZERO)? {
             Some(0) => to.sticky_seconds = None,
             _ => set(&mut to.sticky_seconds, read("--sticky", &self.sticky, SECONDS)?),

@@ -26,6 +26,8 @@ words! {
     pub enum OnPartition { Keep = "keep", Stop = "stop" }
     /// Whether the leader levels a service's tasks without being asked.
     pub enum Rebalance { Off = "off", Auto = "auto" }
+    /// Whether failing requests take a release back.
+    pub enum Judge { On = "on", Off = "off" }
     /// What happens when a run of a job is due before the last one has ended.
     pub enum Overlap { Skip = "skip", Queue = "queue", Replace = "replace" }
     /// Whether tasks reach the cloud's metadata service without asking for it.
@@ -47,6 +49,9 @@ objects! {
         rebalance_after_ms: Option<u64>,
         /// An update that makes no progress for this long has failed; zero: no deadline.
         update_deadline_ms: Option<u64>,
+        judge: Judge,
+        /// A canary is promoted after this time, if it has had enough requests and fails no more than the stable version.
+        promote_after_ms: Option<u64>,
         /// Connections of one client go to one task until the client has been idle for this long.
         sticky_seconds: Option<u32>,
         /// The times at which a job runs: five fields of cron, `@daily`, `@every 90s` or `@never`.
@@ -158,6 +163,8 @@ impl ServiceSettings {
         to.plain("shoal.rebalance", &mut self.rebalance, Form::plain("auto or off"))?;
         to.optional("shoal.rebalance-after", &mut self.rebalance_after_ms, MILLISECONDS)?;
         to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;
+        to.plain("shoal.judge", &mut self.judge, Form::plain("on or off"))?;
+        to.optional("shoal.promote-after", &mut self.promote_after_ms, MILLISECONDS)?;
         to.optional("shoal.sticky", &mut self.sticky_seconds, SECONDS)?;
         to.optional("shoal.schedule", &mut self.schedule, TEXT)?;
         to.optional("shoal.time-zone", &mut self.time_zone, TEXT)?;

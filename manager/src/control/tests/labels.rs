@@ -68,7 +68,12 @@ fn routes(world: &World) -> Vec<String> {
 
 fn conditions(world: &World) -> Vec<(ConditionKind, Severity)> {
     let state = world.store.view();
-    let inputs = Inputs { state: &state, memory: &Memory::default(), now: Timestamp(1) };
+    let inputs = Inputs {
+        state: &state,
+        memory: &Memory::default(),
+        failing: &Default::default(),
+        now: Timestamp(1),
+    };
     let found = subjects(&state).flat_map(|subject| derive(&inputs, subject));
     let found = found.map(|finding| (finding.condition.kind, finding.condition.severity));
     found.filter(|(kind, _)| kind.as_str().starts_with("route")).collect()

@@ -14,14 +14,14 @@ use std::collections::BTreeSet;
 
 const FOUR: ServiceMode = ServiceMode::Replicated { replicas: 4 };
 
-fn play(world: &mut World, lines: &str) {
+pub(super) fn play(world: &mut World, lines: &str) {
     for line in lines.split(';') {
         step(world, line.trim());
         world.settle();
     }
 }
 
-fn shop(mode: ServiceMode) -> World {
+pub(super) fn shop(mode: ServiceMode) -> World {
     let mut world = World::new();
     play(&mut world, "node a; node b; node c; mesh a; mesh b; mesh c; network net 10.1.0.0/24");
     let routes = vec![RouteSpec::new("shop.test".parse().unwrap(), 80)];
@@ -35,7 +35,7 @@ fn shop(mode: ServiceMode) -> World {
     world
 }
 
-fn start(world: &mut World, argument: &str, percent: u8) {
+pub(super) fn start(world: &mut World, argument: &str, percent: u8) {
     let stored = world.service("web");
     let mut spec = stored.spec.clone();
     spec.task.container.args = vec![argument.to_owned()];
@@ -50,12 +50,12 @@ fn abort(world: &mut World) {
 }
 
 /// The running tasks with this argument.
-fn running(world: &World, argument: &str) -> BTreeSet<TaskId> {
+pub(super) fn running(world: &World, argument: &str) -> BTreeSet<TaskId> {
     let own = world.running().filter(|task| task.spec.container.args == [argument]);
     own.map(|task| task.id).collect()
 }
 
-fn counts(world: &World) -> (usize, usize) {
+pub(super) fn counts(world: &World) -> (usize, usize) {
     (running(world, "old").len(), running(world, "new").len())
 }
 

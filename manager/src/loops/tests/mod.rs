@@ -18,6 +18,7 @@ mod scripts;
 mod stack_reversals;
 mod stacks;
 mod updates;
+mod verdicts;
 mod volume_agents;
 mod volume_faults;
 mod volume_groups;

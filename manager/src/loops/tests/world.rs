@@ -1,6 +1,7 @@
 //! A world of one state, the real reconcilers, and hosts whose containers are followed as they really are.
 
 use super::volume_agents::VolumeAgents;
+use crate::judgements::Judgements;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
@@ -162,6 +163,11 @@ impl World {
         self.deployer.reset(&self.state);
         self.volumes = VolumeLoop::default();
         self.volumes.reset(&self.state);
+    }
+
+    /// From now on, releases wait for these verdicts.
+    pub(super) fn follow(&mut self, judgements: &Judgements) {
+        self.orchestrator = Orchestrator::following(judgements);
     }
 
     /// Lets loops and agents act until nothing changes.

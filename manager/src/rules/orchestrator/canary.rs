@@ -5,13 +5,19 @@
 
 use super::inputs::{DownNodes, Inputs, is_wanted};
 use super::places::end;
+use super::updater::{fail_by_requests, with_status};
 use super::{global, replicated};
 use crate::rules::Pass;
-use shoal_model::service::Canary;
+use crate::rules::judge::Verdict;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::service::{Canary, UpdateStatus};
 use shoal_model::{Service, ServiceMode, TaskState};
 
-/// Keeps the stable version at its full size, and the canary at its share.
+/// Keeps the stable version at its full size, and the canary at its share, until a verdict ends it.
 pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
+    if let Some(actions) = follow_verdict(inputs) {
+        return Pass { actions, wake_after: None };
+    }
     let service = inputs.service;
     let Some(spec) = service.stable_spec() else { return Pass::default() };
     let stable = Service { spec, spec_version: canary.stable_version, ..service.clone() };
@@ -39,4 +45,33 @@ pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
     });
     pass.actions.extend(superseded.map(|task| end(task, TaskState::Shutdown)));
     pass
+}
+
+/// Aborts or promotes the canary, if its requests say so.
+fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
+    let service = inputs.service;
+    // A canary that has a score could not be aborted, and waits for the user.
+    let status = service.update_status.as_ref().filter(|status| status.score.is_none())?;
+    match inputs.verdict {
+        Verdict::Failed(score) => {
+            let mut actions = fail_by_requests(inputs, status, score);
+            let ends_canary = |action: &StoreAction| matches!(action, StoreAction::Update(Object::Service(new)) if new.canary().is_none());
+            // The tasks end in the same entry, or they would get the traffic of the virtual address for a moment.
+            if actions.iter().any(ends_canary) {
+                let own = inputs.tasks().filter(|task| is_wanted(task) && service.is_canary(task));
+                actions.extend(own.map(|task| end(task, TaskState::Shutdown)));
+            }
+            Some(actions)
+        }
+        Verdict::Proven(score) => {
+            let message = format!("the canary was promoted: {score}");
+            let promoted = UpdateStatus {
+                message,
+                score: Some(score),
+                ..UpdateStatus::updating(inputs.now.wall)
+            };
+            Some(vec![with_status(service, promoted)])
+        }
+        Verdict::NoObjection | Verdict::Pending => None,
+    }
 }

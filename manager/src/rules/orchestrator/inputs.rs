@@ -1,5 +1,6 @@
 //! The inputs of a decision about one service.
 
+use crate::rules::judge::Verdict;
 use crate::rules::task::is_released;
 use crate::rules::{IdSource, Moment};
 use crate::store::State;
@@ -17,6 +18,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) now: Moment,
     /// For how long this leader has run without a stall or a jump of the wall clock. `None`: updates have no deadlines.
     pub(crate) steady_for: Option<Duration>,
+    /// What the requests say about the update or the canary.
+    pub(crate) verdict: Verdict,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) down_nodes: DownNodes<'a>,
     /// The spec versions of the tasks that the decision is about: all, except during a canary.

@@ -18,6 +18,7 @@ mod restart;
 mod updater;
 
 use crate::rules::expansion;
+use crate::rules::judge::Verdict;
 use crate::rules::{IdSource, Moment, Pass};
 use crate::store::State;
 pub(crate) use inputs::{DownNodes, NodePresence};
@@ -28,13 +29,15 @@ use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Decides about one service. `down_for` gives how long each node that is down has been known to be.
-pub fn plan_service(
+/// Decides about one service. `down_for` gives how long each node that is down has been known to be, and
+/// `verdict` what the requests say about its release.
+pub(crate) fn plan_service(
     state: &State,
     service: &Service,
     now: Moment,
     steady_for: Option<Duration>,
     down_for: &BTreeMap<NodeId, Duration>,
+    verdict: Verdict,
     ids: &dyn IdSource,
 ) -> Pass {
     if service.pending_delete {
@@ -46,6 +49,7 @@ pub fn plan_service(
         service,
         now,
         steady_for,
+        verdict,
         ids,
         down_nodes: DownNodes::new(state, service, now.wall, down_for),
         versions: 0..=u64::MAX,
@@ -88,7 +92,15 @@ pub(crate) fn task_for_slot(
 ) -> Option<Task> {
     let down_for = BTreeMap::new();
     let down_nodes = DownNodes::new(state, service, now.wall, &down_for);
-    let inputs =
-        Inputs { state, service, now, steady_for: None, ids, down_nodes, versions: 0..=u64::MAX };
+    let inputs = Inputs {
+        state,
+        service,
+        now,
+        steady_for: None,
+        verdict: Verdict::NoObjection,
+        ids,
+        down_nodes,
+        versions: 0..=u64::MAX,
+    };
     new_task::TaskFactory::new(&inputs).filled(Place::Slot(slot), TaskState::Running, None)
 }

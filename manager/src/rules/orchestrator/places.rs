@@ -274,7 +274,7 @@ fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Ve
     let newest = live().filter(|task| is_new(task)).max_by_key(|task| standing(task));
     let left =
         newest.and_then(|task| probation_left(inputs.state, inputs.service, task, inputs.now.wall));
-    let keeps_both = left != Some(Duration::ZERO);
+    let keeps_both = left != Some(Duration::ZERO) || inputs.verdict.keeps_old_tasks();
     // The oldest, because a later one is from an interrupted update and has not proved itself either.
     let old = live().find(|task| !is_new(task) && is_serving(task)).unwrap_or(best);
     let mut ended = Vec::new();

@@ -3,6 +3,8 @@
 //! A successor is first prepared beside the old task: it gets a node and its image. Stop-first then stops the old task,
 //! and start-first starts the new one. In either order the old task stops first if the successor needs its room. The
 //! place counts against the parallelism until the new task has passed its health check or its probation.
+//!
+//! While a [verdict](crate::rules::judge) on the requests is pending, both versions serve and the update takes no step.
 
 use super::deadline;
 use super::inputs::{Inputs, is_wanted};
@@ -16,6 +18,7 @@ use crate::rules::{Pass, rollback, validate};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
+use shoal_model::survey::Score;
 use shoal_model::{Service, ServiceSpec, TaskState};
 use std::time::Duration;
 
@@ -82,6 +85,13 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
     if failed > tolerated && config.failure_action != FailureAction::Continue {
         pass.actions.extend(fail(inputs, status, &why_failed(progress).unwrap_or_default()));
+        return;
+    }
+    if let Some(score) = inputs.verdict.failure() {
+        pass.actions.extend(fail_by_requests(inputs, status, score));
+        return;
+    }
+    if inputs.verdict.keeps_old_tasks() {
         return;
     }
     if is_exhausted(progress) {
@@ -264,11 +274,29 @@ fn count(tasks: usize) -> String {
     if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
 }
 
+/// Fails an update or a canary, and keeps the numbers in its status.
+pub(super) fn fail_by_requests(
+    inputs: &Inputs<'_>,
+    status: &UpdateStatus,
+    score: Score,
+) -> Vec<StoreAction> {
+    let mut actions = fail(inputs, status, &score.to_string());
+    for action in &mut actions {
+        if let StoreAction::Update(Object::Service(service)) = action
+            && let Some(status) = &mut service.update_status
+        {
+            status.score = Some(score);
+        }
+    }
+    actions
+}
+
 fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction> {
     let service = inputs.service;
     // A rollback already targets the last spec that is known to work.
-    let rolls_back =
-        service.rollout().failure_action == FailureAction::Rollback && !status.state.is_rollback();
+    let rolls_back = status.canary.is_some()
+        || (service.rollout().failure_action == FailureAction::Rollback
+            && !status.state.is_rollback());
     let fallback = rollback::fallback(inputs.state, service);
     let missing = fallback.as_ref().and_then(|spec| inputs.state.missing_secret(spec));
     if let Some(used) = missing.filter(|_| rolls_back) {

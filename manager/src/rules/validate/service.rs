@@ -56,6 +56,7 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
     job(spec)?;
     schedule(spec)?;
     deadline(spec)?;
+    promotion(spec)?;
     automation::autoscale(spec)?;
     automation::follow_image(spec)?;
     super::placement::settings(spec)?;
@@ -116,6 +117,16 @@ fn deadline(spec: &ServiceSpec) -> Result<(), Invalid> {
     const FIELD: &str = "Labels.shoal.update-deadline";
     let Some(ms) = spec.update_deadline_ms else { return Ok(()) };
     ensure(spec.job.is_none(), FIELD, || "jobs have no updates: remove it".to_owned())?;
+    duration(FIELD, ms.saturating_mul(1_000_000))
+}
+
+fn promotion(spec: &ServiceSpec) -> Result<(), Invalid> {
+    const FIELD: &str = "Labels.shoal.promote-after";
+    let Some(ms) = spec.promote_after_ms else { return Ok(()) };
+    ensure(spec.job.is_none(), FIELD, || "jobs have no canaries: remove it".to_owned())?;
+    ensure(!spec.ignores_requests, FIELD, || {
+        "only requests can promote a canary: use `--judge on`, or `--promote-after off`".to_owned()
+    })?;
     duration(FIELD, ms.saturating_mul(1_000_000))
 }
 

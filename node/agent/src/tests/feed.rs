@@ -177,6 +177,7 @@ async fn applied(feed: &mut RpcStream) -> u64 {
     match answer.expect("nothing is applied").unwrap().unwrap() {
         NetFeedRequest::Applied { version } => version.0,
         NetFeedRequest::Hello => panic!("a second hello"),
+        NetFeedRequest::Surveyed(_) => panic!("an answer without a survey"),
         NetFeedRequest::Suspects(_) => panic!("suspects without probes"),
         NetFeedRequest::Proxy(_) => panic!("a report without a proxy"),
     }

@@ -33,6 +33,8 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
     spec.auto_rebalance = settings.rebalance == Rebalance::Auto;
     spec.rebalance_after_ms = settings.rebalance_after_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
+    spec.ignores_requests = settings.judge == wire::Judge::Off;
+    spec.promote_after_ms = settings.promote_after_ms;
     spec.endpoint.sticky_s = settings.sticky_seconds;
     spec.task.readiness =
         read_probe(settings.readiness, ProbeKind::Readiness, &at.field("Readiness"))?;
@@ -64,6 +66,8 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         rebalance: if spec.auto_rebalance { Rebalance::Auto } else { Rebalance::Off },
         rebalance_after_ms: spec.rebalance_after_ms,
         update_deadline_ms: spec.update_deadline_ms,
+        judge: if spec.ignores_requests { wire::Judge::Off } else { wire::Judge::On },
+        promote_after_ms: spec.promote_after_ms,
         sticky_seconds: spec.endpoint.sticky_s,
         autoscale: spec.autoscale.map(write_autoscale).unwrap_or_default(),
         follow_image_seconds: spec.follow_image_s,

@@ -492,6 +492,7 @@ fn services_are_written_in_dockers_types() {
                 held: false,
                 awaits_start: false,
                 canary: None,
+                score: None,
             }),
             ..testing::service(shoal_model::ServiceId::from_bits(1), spec)
         },

@@ -6,6 +6,7 @@ use shoal_ingress::ProxyHandle;
 use shoal_model::error::chain;
 use shoal_model::ingress::{IngressState, ProxyReport, RouteCounters, TaskCounters};
 use shoal_model::netstate::NetState;
+use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_overlay_net::OverlayHandle;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -65,6 +66,10 @@ impl Ingress {
 
     pub(super) async fn drained(&self) {
         self.proxy.drained().await;
+    }
+
+    pub(super) async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
+        self.proxy.survey(survey).await
     }
 
     pub(super) async fn report(&self) -> ProxyReport {

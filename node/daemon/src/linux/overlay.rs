@@ -20,6 +20,7 @@ use shoal_model::netstate::NetState;
 use shoal_model::network::{Attachment, AttachmentRequest};
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{ContainerId, NodeId, Version};
 use shoal_overlay_net::plan::MEMBERS_MAX;
 use shoal_overlay_net::{
@@ -247,6 +248,10 @@ impl NetworkSink for Sink {
 
     async fn proxy_report(&self) -> Option<ProxyReport> {
         Some(self.1.report().await)
+    }
+
+    async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
+        self.1.survey(survey).await
     }
 
     async fn suspects(&self, known: BTreeSet<NodeId>) -> BTreeSet<NodeId> {

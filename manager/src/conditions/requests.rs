@@ -1,0 +1,26 @@
+//! The rule for a service that fails a large share of its requests. `rules::judge` says when that is so.
+
+use super::inputs::{About, Finding, Inputs};
+use crate::rules::judge::Degree;
+use shoal_model::Service;
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use std::time::Duration;
+
+/// An alarm is itself raised only after a grace period.
+pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let Some(alarm) = inputs.failing.services.get(&service.id) else {
+        // A new leader keeps the condition until it has seen for itself.
+        let stored = inputs.state.condition(Kind::RouteFailing, Subject::Service(service.id));
+        let stored = stored.filter(|_| !inputs.failing.are_complete)?;
+        return Some(Finding { condition: (**stored).clone(), grace: Duration::ZERO });
+    };
+    let what = alarm.route.as_ref().map_or("the canary".to_owned(), |key| format!("route `{key}`"));
+    let share = match alarm.degree {
+        Degree::Many => "many",
+        Degree::Most => "most",
+    };
+    let reason = format!("{what} of service `{}` fails {share} of its requests", about.name);
+    let command = format!("shoal svc logs --tail 50 {}", about.argument());
+    let is_out = alarm.route.is_some() && alarm.degree == Degree::Most;
+    Some(about.warning(Kind::RouteFailing, &reason, &command).graded(Severity::Critical, is_out))
+}

@@ -1,0 +1,47 @@
+//! What proxies have told the leader about failing requests, until `loops::judge` takes it.
+
+use parking_lot::Mutex;
+use shoal_model::NodeId;
+use shoal_model::route::RouteKey;
+use shoal_model::survey::{Counts, SurveyAnswer};
+use std::collections::BTreeMap;
+use tokio::sync::Notify;
+
+/// The most answers of one node that wait. An honest node sends one for each survey.
+const ANSWERS_PER_NODE_MAX: usize = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct News {
+    /// `None`: the node's proxy does not run.
+    pub(crate) answers: Vec<(NodeId, Option<SurveyAnswer>)>,
+    /// The latest requests of the routes that have failed some.
+    pub(crate) failures: BTreeMap<RouteKey, Counts>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    news: Mutex<News>,
+    pub(super) has_failures: Notify,
+}
+
+impl Inbox {
+    pub(super) fn add_answer(&self, node_id: NodeId, answer: Option<SurveyAnswer>) {
+        let answers = &mut self.news.lock().answers;
+        if answers.iter().filter(|(id, _)| *id == node_id).count() < ANSWERS_PER_NODE_MAX {
+            answers.push((node_id, answer));
+        }
+    }
+
+    pub(super) fn add_failures(&self, routes: Vec<(RouteKey, Counts)>) {
+        for (key, counts) in routes {
+            let mut news = self.news.lock();
+            let sum = news.failures.entry(key).or_default();
+            *sum = sum.plus(counts);
+            self.has_failures.notify_one();
+        }
+    }
+
+    pub(super) fn take(&self) -> News {
+        std::mem::take(&mut self.news.lock())
+    }
+}

@@ -1,0 +1,61 @@
+//! When the requests of two versions differ by more than chance.
+
+use shoal_model::survey::{Counts, Versions};
+
+/// Fewer failures than these never take a release back.
+const FAILURES_MIN: u64 = 8;
+
+/// The G statistic that chance reaches about once in 250,000 comparisons. A release is looked at many times.
+const CERTAIN: f64 = 20.0;
+
+/// The G statistic that chance reaches about once in 40 comparisons.
+const LIKELY: f64 = 4.0;
+
+/// A share of failures that is never usual.
+pub(super) const LARGE_SHARE: f64 = 0.25;
+
+/// The share of failures from which a canary can be aborted. Half of it stands in the way of a promotion.
+const CANARY_SHARE_MIN: f64 = 0.02;
+
+/// The share of the requests that have failed, from 0 to 1. It is 0 if there were none.
+pub(super) fn failed_share(counts: Counts) -> f64 {
+    counts.failed as f64 / counts.total().max(1) as f64
+}
+
+/// Whether the new version fails clearly more than the old one. For an update it must also fail most requests.
+///
+/// A request that the old version has not answered counts as failed. When a database dies, the old version often hangs on its
+/// open connections, while the new one fails at once.
+pub(super) fn is_clearly_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
+    let Versions { old, new } = counts;
+    let old = Counts { failed: old.total() - old.served, ..old };
+    let share_min = if is_canary { CANARY_SHARE_MIN } else { 0.5 };
+    new.failed >= FAILURES_MIN
+        && failed_share(new) > share_min
+        && failed_share(new) > 2.0 * failed_share(old)
+        && g_statistic(old, new) >= CERTAIN
+}
+
+/// Whether the new version may be worse. That is a reason to look closer, and not to promote it.
+pub(super) fn seems_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
+    let Versions { old, new } = counts;
+    let is_above = failed_share(new) > failed_share(old) + CANARY_SHARE_MIN / 2.0;
+    // Beside a canary of 100%, the old version has no requests that could excuse a failure.
+    let is_likely = old.total() == 0 || g_statistic(old, new) >= LIKELY;
+    is_above && (failed_share(new) >= LARGE_SHARE || (is_canary && is_likely))
+}
+
+/// The likelihood-ratio test for two shares. Unlike a z-test, it does not overrate a few failures in a small sample.
+fn g_statistic(old: Counts, new: Counts) -> f64 {
+    let failed = old.failed as f64 + new.failed as f64;
+    let pooled = failed / (old.total() as f64 + new.total() as f64).max(1.0);
+    let term = |seen: u64, expected: f64| {
+        if seen == 0 || expected <= 0.0 { 0.0 } else { seen as f64 * (seen as f64 / expected).ln() }
+    };
+    let terms = |counts: Counts| {
+        let total = counts.total() as f64;
+        term(counts.failed, total * pooled)
+            + term(counts.total() - counts.failed, total * (1.0 - pooled))
+    };
+    2.0 * (terms(old) + terms(new))
+}

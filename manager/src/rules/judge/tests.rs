@@ -1,0 +1,345 @@
+//! Generated traffic, from fixed seeds: what must be caught, and above all what must not.
+
+use super::release::{Lineup, Release, Rules, Verdict};
+use super::trial::Trial;
+use super::watch::{Degree, Watch};
+use shoal_model::survey::{BUCKETS, Compared, Counts, Tally, Versions};
+use shoal_model::{NodeId, TaskId, Timestamp};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const SEEDS: u64 = 20;
+/// The path that probes ask for.
+const FRONT_PAGE: usize = 0;
+const NEVER: Duration = Duration::MAX;
+
+/// The chance that a version fails a request, by the path and the second. `None`: it hangs.
+type Program = fn(usize, u64) -> Option<f64>;
+const GOOD: Program = |_, _| Some(0.0);
+const FLAKY: Program = |_, _| Some(0.03);
+const BROKEN: Program = |_, _| Some(1.0);
+const ONE_BAD_PATH: Program = |path, _| Some(if path == 1 { 1.0 } else { 0.0 });
+const BAD_FRONT_PAGE: Program = |path, _| Some(if path == FRONT_PAGE { 1.0 } else { 0.0 });
+const ALL_BUT_FRONT_PAGE: Program = |path, _| Some(if path == FRONT_PAGE { 0.0 } else { 1.0 });
+
+/// Requests at random times. `None` stands for any client or any path.
+#[derive(Clone, Copy)]
+struct Load {
+    per_second: f64,
+    client: Option<usize>,
+    path: Option<usize>,
+}
+
+const CROWD: Load = Load { per_second: 30.0, client: None, path: None };
+const CURL: Load = Load { per_second: 10.0, client: Some(3), path: Some(FRONT_PAGE) };
+const HAMMER: Load = Load { per_second: 200.0, client: Some(3), path: Some(1) };
+const SCANNER: Load = Load { per_second: 100.0, client: Some(3), path: None };
+
+#[derive(Clone, Copy)]
+struct Site<'a> {
+    old: Program,
+    new: Program,
+    loads: &'a [Load],
+    /// The share of the requests that the new version gets.
+    percent: u8,
+    is_canary: bool,
+    promote_after: Option<Duration>,
+    nodes: u128,
+    /// All visitors come through the first node.
+    has_one_entrance: bool,
+    /// What the last node answers in place of the truth.
+    lie: Option<&'a Versions<Tally>>,
+}
+
+const UPDATE: Site<'_> = Site {
+    old: GOOD,
+    new: GOOD,
+    loads: &[CROWD],
+    percent: 50,
+    is_canary: false,
+    promote_after: None,
+    nodes: 1,
+    has_one_entrance: false,
+    lie: None,
+};
+const CANARY: Site<'_> = Site { percent: 10, is_canary: true, ..UPDATE };
+const PROMOTING: Site<'_> = Site { promote_after: Some(Duration::from_secs(30)), ..CANARY };
+
+#[test]
+fn a_version_that_fails_everything_is_caught_in_seconds_however_small_the_site() {
+    let slow = [Load { per_second: 2.0, ..CURL }];
+    for (site, seconds) in [
+        (UPDATE, 4),
+        (Site { loads: &[CURL], ..UPDATE }, 3),
+        (Site { loads: &[CURL], percent: 25, nodes: 3, has_one_entrance: true, ..UPDATE }, 5),
+        (Site { loads: &slow, ..UPDATE }, 12),
+        (Site { loads: &[CROWD, HAMMER], old: ONE_BAD_PATH, ..UPDATE }, 4),
+        (CANARY, 6),
+        (Site { loads: &[CURL], percent: 100, ..CANARY }, 4),
+    ] {
+        for run in runs(Site { new: BROKEN, ..site }, 15) {
+            assert!(run.failed <= Duration::from_secs(seconds), "{seconds}: {run:?}");
+            assert!(site.is_canary || run.went_on == NEVER, "{seconds}: {run:?}");
+        }
+    }
+}
+
+#[test]
+fn a_version_that_fails_a_part_is_caught_if_many_see_it_or_probes_confirm_it() {
+    let every_fifth: Program = |_, _| Some(0.2);
+    for site in [
+        Site { new: ALL_BUT_FRONT_PAGE, nodes: 3, ..UPDATE },
+        Site { new: every_fifth, old: FLAKY, ..CANARY },
+        Site { new: every_fifth, loads: &[CURL], percent: 50, ..CANARY },
+        Site { new: |_, second| Some(if second < 100 { 0.0 } else { 1.0 }), ..CANARY },
+    ] {
+        runs(site, 240).for_each(|run| assert!(run.failed < NEVER, "{run:?}"));
+    }
+}
+
+#[test]
+fn a_good_update_waits_only_until_it_is_known_to_be_good() {
+    let slow = [Load { per_second: 0.5, ..CURL }];
+    for (loads, millis) in [(&[][..], 200), (&[CROWD], 1_800), (&slow, 2_000)] {
+        for run in runs(Site { loads, ..UPDATE }, 5) {
+            assert!(run.went_on <= Duration::from_millis(millis), "{run:?}");
+            assert!(!loads.is_empty() || run.probes == 0, "{run:?}");
+        }
+    }
+}
+
+#[test]
+fn equal_versions_and_faults_of_both_fail_no_release() {
+    let half: Program = |_, _| Some(0.5);
+    let dies: Program = |_, second| Some(if second < 3 { 0.02 } else { 1.0 });
+    let hangs: Program = |_, second| (second < 3).then_some(0.02);
+    let pages_hang: Program = |path, second| (second < 3 || path == FRONT_PAGE).then_some(0.02);
+    let pages_die: Program =
+        |path, second| Some(if second < 3 || path == FRONT_PAGE { 0.02 } else { 1.0 });
+    for (old, new) in [
+        (FLAKY, FLAKY),
+        (half, half),
+        (BROKEN, BROKEN),
+        (dies, dies),
+        (hangs, dies),
+        (pages_hang, pages_die),
+    ] {
+        for site in [UPDATE, CANARY, Site { loads: &[CURL], ..CANARY }] {
+            for run in runs(Site { old, new, ..site }, 40) {
+                assert_eq!(run.failed, NEVER, "{run:?}");
+                assert!(run.went_on <= Duration::from_secs(16), "{run:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn one_client_one_path_or_one_lying_node_fails_no_release() {
+    let lie = Versions { old: flood(u64::MAX, 0), new: flood(0, u64::MAX) };
+    let front_page_hammer = [CROWD, Load { path: Some(FRONT_PAGE), ..HAMMER }];
+    let popular_path = [CROWD, Load { client: None, ..HAMMER }];
+    for base in [UPDATE, Site { percent: 50, ..CANARY }] {
+        for site in [
+            Site { new: ONE_BAD_PATH, loads: &[HAMMER], ..base },
+            Site { new: ONE_BAD_PATH, loads: &popular_path, ..base },
+            Site { new: BAD_FRONT_PAGE, loads: &front_page_hammer, ..base },
+            Site { new: ALL_BUT_FRONT_PAGE, loads: &[SCANNER], nodes: 3, ..base },
+            Site { nodes: 2, lie: Some(&lie), ..base },
+            Site { nodes: 3, lie: Some(&lie), loads: &[], ..base },
+        ] {
+            for run in runs(site, 20) {
+                assert_eq!(run.failed, NEVER, "{run:?}");
+                assert!(run.went_on <= Duration::from_secs(16), "{run:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_canary_is_promoted_after_its_time_if_it_has_had_enough_requests_and_is_no_worse() {
+    for site in [
+        PROMOTING,
+        Site { old: FLAKY, new: FLAKY, ..PROMOTING },
+        Site { loads: &[CURL], nodes: 3, has_one_entrance: true, ..PROMOTING },
+    ] {
+        for run in runs(site, 600) {
+            assert!(run.proven >= Duration::from_secs(30) && run.proven < NEVER, "{run:?}");
+        }
+    }
+    let lie = Versions { old: flood(1_000, 0), new: flood(1_000, 0) };
+    let good_flood = [CROWD, Load { path: Some(FRONT_PAGE), ..HAMMER }];
+    for site in [
+        Site { loads: &[], ..PROMOTING },
+        Site { old: BROKEN, new: BROKEN, ..PROMOTING },
+        Site { new: ALL_BUT_FRONT_PAGE, loads: &good_flood, ..PROMOTING },
+        Site { new: BAD_FRONT_PAGE, loads: &[HAMMER], ..PROMOTING },
+        Site { new: BROKEN, nodes: 2, lie: Some(&lie), ..PROMOTING },
+    ] {
+        runs(site, 60).for_each(|run| assert_eq!(run.proven, NEVER, "{run:?}"));
+    }
+}
+
+#[test]
+fn a_failing_route_raises_an_alarm_within_half_a_minute_and_ends_it_when_it_is_mended() {
+    let outage: Program = |_, second| Some(if second < 60 { 1.0 } else { 0.0 });
+    let of_database: Program =
+        |path, second| Some(if second < 60 && path != FRONT_PAGE { 1.0 } else { 0.0 });
+    for (program, load) in [(outage, Load { per_second: 1.5, ..CURL }), (of_database, CROWD)] {
+        for seed in 0..SEEDS {
+            let alarms = alarms(program, &[load], seed);
+            assert!(alarms[30..60].iter().all(|alarm| *alarm == Some(Degree::Most)), "{alarms:?}");
+            assert!(alarms[90..].iter().all(Option::is_none), "{alarms:?}");
+        }
+    }
+}
+
+#[test]
+fn a_bad_path_a_scanner_a_quiet_night_or_a_short_outage_raises_no_alarm() {
+    let restart: Program = |_, second| Some(if second < 3 { 1.0 } else { 0.0 });
+    for (program, loads) in [
+        (ONE_BAD_PATH, &[HAMMER][..]),
+        (ONE_BAD_PATH, &[CROWD, Load { client: None, ..HAMMER }]),
+        (BAD_FRONT_PAGE, &[CROWD, Load { path: Some(FRONT_PAGE), ..HAMMER }]),
+        (ALL_BUT_FRONT_PAGE, &[SCANNER]),
+        (BROKEN, &[Load { per_second: 0.01, ..CROWD }]),
+        (FLAKY, &[CROWD]),
+        (restart, &[CROWD]),
+    ] {
+        for seed in 0..SEEDS {
+            let alarms = alarms(program, loads, seed);
+            assert!(alarms.iter().all(Option::is_none), "{alarms:?}");
+        }
+    }
+}
+
+/// When each verdict first came.
+#[derive(Debug)]
+struct Run {
+    went_on: Duration,
+    failed: Duration,
+    proven: Duration,
+    probes: u64,
+}
+
+fn runs(site: Site<'_>, seconds: u64) -> impl Iterator<Item = Run> {
+    (0..SEEDS).map(move |seed| run(site, Duration::from_secs(seconds), Dice(seed)))
+}
+
+/// Surveys the site at the pace of the leader's loop, until a verdict ends the release.
+fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
+    let release = Release { spec_version: 2, started_at: Timestamp(0), is_canary: site.is_canary };
+    let mut trial = Trial::new(release, 0);
+    let tasks = Versions { old: 1, new: 2 }.map(|id| BTreeSet::from([TaskId::from_bits(*id)]));
+    let mut now = Duration::ZERO;
+    trial.line_up(Lineup { tasks, percent: site.percent }, now);
+    let nodes = BTreeSet::from_iter((0..site.nodes).map(NodeId::from_bits));
+    let mut run = Run { went_on: NEVER, failed: NEVER, proven: NEVER, probes: 0 };
+    while now < limit && run.failed.min(run.proven) == NEVER {
+        let step = Duration::from_millis(if trial.is_urgent(now) { 200 } else { 1_000 });
+        for node in 0..site.nodes {
+            let tallies = match site.lie {
+                Some(lie) if node + 1 == site.nodes => lie.clone(),
+                _ => count(site, node, trial.wants_probes(), (now, step), &mut dice),
+            };
+            let is_visited = !site.loads.is_empty() || site.lie.is_some();
+            let answer = Compared { serial: trial.comparison().serial, is_visited, tallies };
+            trial.add(NodeId::from_bits(node), &answer, now + step);
+        }
+        now += step;
+        match trial.assess(Some(Rules { promote_after: site.promote_after }), &nodes, now) {
+            Verdict::NoObjection => run.went_on = run.went_on.min(now),
+            Verdict::Pending => {}
+            Verdict::Failed(_) => run.failed = now,
+            Verdict::Proven(_) => run.proven = now,
+        }
+    }
+    Run { probes: trial.score().probes.new.sent, ..run }
+}
+
+/// What one node counts in one survey.
+fn count(
+    site: Site<'_>,
+    node: u128,
+    is_probed: bool,
+    (now, step): (Duration, Duration),
+    dice: &mut Dice,
+) -> Versions<Tally> {
+    let part = match site.has_one_entrance {
+        true => f64::from(node == 0),
+        false => 1.0 / site.nodes as f64,
+    };
+    let new_part = f64::from(site.percent) / 100.0;
+    let mut tally = |program, share: f64| {
+        tally(program, site.loads, step.mul_f64(part * share), is_probed, now, dice)
+    };
+    Versions { old: tally(site.old, 1.0 - new_part), new: tally(site.new, new_part) }
+}
+
+/// The alarm of a route in each second of two minutes.
+fn alarms(program: Program, loads: &[Load], seed: u64) -> Vec<Option<Degree>> {
+    let mut dice = Dice(seed);
+    let mut watch = Watch::default();
+    let step = Duration::from_secs(1);
+    let mut look = |second: u64| {
+        let now = Duration::from_secs(second);
+        let is_probed = second.is_multiple_of(2) && watch.wants_probes(now);
+        watch.add(&tally(program, loads, step, is_probed, now, &mut dice), now + step);
+        watch.assess(now + step)
+    };
+    (0..120).map(&mut look).collect()
+}
+
+/// The requests that `loads` bring within `span`.
+fn tally(
+    program: Program,
+    loads: &[Load],
+    span: Duration,
+    is_probed: bool,
+    now: Duration,
+    dice: &mut Dice,
+) -> Tally {
+    let ask = |path: usize, dice: &mut Dice| {
+        let has_failed = program(path, now.as_secs()).map(|chance| dice.roll() < chance);
+        let served = u64::from(has_failed == Some(false));
+        Counts { sent: 1, served, failed: u64::from(has_failed == Some(true)) }
+    };
+    let mut tally = Tally::default();
+    for load in loads {
+        let mut left = span.as_secs_f64() * load.per_second + dice.roll().ln();
+        while left > 0.0 {
+            let client = load.client.unwrap_or_else(|| dice.bucket());
+            let path = load.path.unwrap_or_else(|| dice.bucket());
+            let counts = ask(path, dice);
+            tally.clients[client] = tally.clients[client].plus(counts);
+            tally.paths[path] = tally.paths[path].plus(counts);
+            left += dice.roll().ln();
+        }
+    }
+    if is_probed {
+        tally.probes = (0..4).map(|_| ask(FRONT_PAGE, dice)).sum();
+    }
+    tally
+}
+
+/// The same numbers from all clients, on all paths, and for the probes.
+fn flood(served: u64, failed: u64) -> Tally {
+    let counts = Counts { sent: served.max(failed), served, failed };
+    Tally { clients: [counts; BUCKETS], paths: [counts; BUCKETS], probes: counts }
+}
+
+/// SplitMix64.
+struct Dice(u64);
+
+impl Dice {
+    /// A number from 0 to below 1.
+    fn roll(&mut self) -> f64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) >> 11) as f64 / (1_u64 << 53) as f64
+    }
+
+    fn bucket(&mut self) -> usize {
+        (self.roll() * BUCKETS as f64) as usize
+    }
+}

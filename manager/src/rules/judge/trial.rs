@@ -1,0 +1,242 @@
+//! Compares the two versions of one release.
+//!
+//! A verdict against a release takes two steps. Some requests raise a *suspicion*, which costs nothing but a short wait and
+//! some probes. Only what is counted after that can fail the release. So the old version has to serve while the new one is
+//! known to fail, and a fault that hits both decides nothing, whenever it begins.
+
+use super::evidence::{
+    Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
+};
+use super::release::{Lineup, Release, Rules, Verdict};
+use super::statistics::{LARGE_SHARE, failed_share, is_clearly_worse, seems_worse};
+use super::watch::{Degree, Watch};
+use shoal_model::NodeId;
+use shoal_model::survey::{Compared, Comparison, Counts, Score, Versions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The longest that a whole update waits for a verdict, from when both versions first serve.
+const WAIT_MAX: Duration = Duration::from_secs(15);
+/// An update goes on once the new version has ended so many requests without raising a suspicion.
+const REQUESTS_FOR_UPDATE: u64 = 10;
+/// If visitors have not brought those requests by then, probes do.
+const VISITORS_AWAITED_FOR: Duration = Duration::from_secs(1);
+/// A canary must have served so many requests of visitors to be promoted.
+pub(crate) const REQUESTS_FOR_PROMOTION: u64 = 50;
+/// So many good probes confirm a promotion that would otherwise rest on one client, one path or one node.
+const PROBES_FOR_PROMOTION: u64 = 8;
+/// In a part of the requests, fewer failures raise no suspicion. A stray one must not block a promotion for ever.
+const FAILURES_IN_PART_MIN: u64 = 3;
+/// A suspicion gets quick surveys for this long.
+const URGENT_FOR: Duration = Duration::from_secs(10);
+
+/// What one leader knows about one release. All times are by the loop's steady clock.
+#[derive(Debug)]
+pub(crate) struct Trial {
+    pub(crate) release: Release,
+    lineup: Lineup,
+    serial: u64,
+    /// Whether each node that has answered has had visitors lately.
+    visited: BTreeMap<NodeId, bool>,
+    /// Since when both versions serve.
+    compared_since: Option<Duration>,
+    suspected_since: Option<Duration>,
+    total: Evidence,
+    /// The last seconds of the present lineup.
+    recent: Window<Evidence>,
+    /// What the present lineup has done while it was under suspicion.
+    inquiry: Evidence,
+    /// The requests of a canary by themselves. They are watched even if they decide nothing.
+    canary: Watch,
+    failure: Option<Score>,
+    wants_probes: bool,
+}
+
+impl Trial {
+    /// `serial` must differ from those of earlier trials, also of earlier leaders.
+    pub(crate) fn new(release: Release, serial: u64) -> Self {
+        Self {
+            release,
+            lineup: Lineup::default(),
+            serial,
+            visited: BTreeMap::new(),
+            compared_since: None,
+            suspected_since: None,
+            total: Evidence::default(),
+            recent: Window::default(),
+            inquiry: Evidence::default(),
+            canary: Watch::default(),
+            failure: None,
+            wants_probes: false,
+        }
+    }
+
+    /// Notes which tasks serve, and returns whether that has changed.
+    ///
+    /// The new version gets more of the requests as an update goes on. A fault of both that begins late would look like its
+    /// own in sums over the whole time, so what may fail it is counted anew.
+    pub(crate) fn line_up(&mut self, lineup: Lineup, now: Duration) -> bool {
+        if lineup == self.lineup {
+            return false;
+        }
+        // A canary whose tasks keep crashing never comes to its promotion.
+        if self.release.is_canary && !self.lineup.tasks.new.is_subset(&lineup.tasks.new) {
+            self.compared_since = None;
+        }
+        if lineup.has_both() {
+            self.compared_since.get_or_insert(now);
+        }
+        self.lineup = lineup;
+        self.serial = self.serial.wrapping_add(1);
+        self.recent = Window::default();
+        self.inquiry = Evidence::default();
+        self.suspected_since = None;
+        true
+    }
+
+    /// What the proxies are to count, without the route for probes.
+    pub(crate) fn comparison(&self) -> Comparison {
+        Comparison { serial: self.serial, tasks: self.lineup.tasks.clone(), probe: None }
+    }
+
+    /// Takes a node's answer, unless that is about other tasks.
+    pub(crate) fn add(&mut self, node_id: NodeId, answer: &Compared, now: Duration) {
+        if answer.serial != self.serial {
+            return;
+        }
+        self.visited.insert(node_id, answer.is_visited);
+        self.total.add(node_id, &answer.tallies);
+        self.recent.add(now, |slice| slice.add(node_id, &answer.tallies));
+        if self.suspected_since.is_some() {
+            self.inquiry.add(node_id, &answer.tallies);
+        }
+        if self.release.is_canary {
+            self.canary.add(&answer.tallies.new, now);
+        }
+    }
+
+    /// The verdict by all answers so far. `nodes` are those that should answer: the ingress nodes that are up and have a proxy.
+    pub(crate) fn assess(
+        &mut self,
+        rules: Option<Rules>,
+        nodes: &BTreeSet<NodeId>,
+        now: Duration,
+    ) -> Verdict {
+        self.wants_probes = self.canary.wants_probes(now);
+        let Some(rules) = rules else {
+            self.suspected_since = None;
+            return Verdict::NoObjection;
+        };
+        let has_second_node = nodes.len() > 1;
+        let recent = Evidence::joined(self.recent.last(WINDOW, now));
+        let is_suspected = self.lineup.has_both()
+            && [&recent, &self.total].iter().any(|part| self.is_suspect(part, has_second_node));
+        self.suspected_since = is_suspected.then(|| self.suspected_since.unwrap_or(now));
+        self.wants_probes |= is_suspected;
+        if self.failure.is_none() && is_suspected && self.has_failed(&recent, has_second_node, now)
+        {
+            self.failure = Some(self.score());
+        }
+        if let Some(score) = self.failure {
+            return Verdict::Failed(score);
+        }
+        if !self.release.is_canary {
+            return self.assess_update(nodes, now);
+        }
+        let is_due = rules.promote_after.is_some_and(|wait| self.compared_for(now) >= wait);
+        if is_due && !is_suspected && self.lineup.has_both() {
+            return self.assess_promotion(&recent, has_second_node);
+        }
+        Verdict::NoObjection
+    }
+
+    /// Raises or ends the alarm about a canary that fails a large share of its requests, and returns it.
+    pub(crate) fn alarm(&mut self, now: Duration) -> Option<Degree> {
+        self.canary.assess(now)
+    }
+
+    pub(crate) fn score(&self) -> Score {
+        self.total.score()
+    }
+
+    /// Whether the last assessment lacked probes.
+    pub(crate) const fn wants_probes(&self) -> bool {
+        self.wants_probes
+    }
+
+    /// Whether an update waits for the next answers, or visitors may be suffering until they come.
+    pub(crate) fn is_urgent(&self, now: Duration) -> bool {
+        let is_young = self.lineup.has_both() && self.compared_for(now) < WAIT_MAX;
+        (!self.release.is_canary && is_young) || self.is_newly_suspected(now)
+    }
+
+    fn is_newly_suspected(&self, now: Duration) -> bool {
+        self.suspected_since.is_some_and(|since| now < since + URGENT_FOR)
+    }
+
+    fn compared_for(&self, now: Duration) -> Duration {
+        self.compared_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+
+    /// Any part of the requests can raise a suspicion, so that a flood of good ones hides nothing.
+    fn is_suspect(&self, evidence: &Evidence, has_second_node: bool) -> bool {
+        let is_worse = |counts| seems_worse(counts, self.release.is_canary);
+        let score = evidence.score();
+        let mut parts = evidence.visitor_views(has_second_node).into_iter();
+        is_worse(score.visitors)
+            || is_worse(score.probes)
+            || parts.any(|part| part.new.failed >= FAILURES_IN_PART_MIN && is_worse(part))
+    }
+
+    fn has_failed(&self, recent: &Evidence, has_second_node: bool, now: Duration) -> bool {
+        let is_worse = |counts| is_clearly_worse(counts, self.release.is_canary);
+        if self.inquiry.visitor_views(has_second_node).into_iter().all(is_worse) {
+            return true;
+        }
+        // Too few clients, paths or nodes have seen the failures, so probes have to confirm them.
+        let tallies = recent.tallies();
+        let is_old_well = |counts: Counts| failed_share(counts) < 0.5;
+        let mut parts = recent.visitor_views(false).into_iter();
+        let does_old_serve = is_old_well(tallies.old.visitors())
+            || parts.any(|part| part.old.served >= SERVED_MIN && is_old_well(part.old));
+        tallies.new.visitors().failed > 0
+            && does_old_serve
+            && !serves_other_paths(&tallies.new)
+            && !(self.is_newly_suspected(now) && has_untried_paths(&tallies))
+            && self.inquiry.probe_views(has_second_node).into_iter().all(is_worse)
+    }
+
+    fn assess_update(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> Verdict {
+        // A node that has not answered yet may be the one that has all the visitors.
+        let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
+        let score = self.score();
+        let is_tried = score.visitors.new.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
+        let is_cleared = is_tried && self.suspected_since.is_none();
+        if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
+            return Verdict::NoObjection;
+        }
+        self.wants_probes |= self.compared_for(now) >= VISITORS_AWAITED_FOR
+            && self.visited.values().any(|is_visited| *is_visited);
+        Verdict::Pending
+    }
+
+    fn assess_promotion(&mut self, recent: &Evidence, has_second_node: bool) -> Verdict {
+        let score = self.score();
+        let is_well = |counts: Counts| failed_share(counts) < LARGE_SHARE;
+        if score.visitors.new.served < REQUESTS_FOR_PROMOTION
+            || !is_well(recent.score().visitors.new)
+        {
+            return Verdict::NoObjection;
+        }
+        let has_served = |views: Vec<Versions<Counts>>, served_min: u64| {
+            views.iter().all(|view| view.new.served >= served_min && is_well(view.new))
+        };
+        if has_served(self.total.visitor_views(has_second_node), REQUESTS_FOR_PROMOTION / 2)
+            || has_served(recent.probe_views(has_second_node), PROBES_FOR_PROMOTION)
+        {
+            return Verdict::Proven(score);
+        }
+        self.wants_probes = true;
+        Verdict::NoObjection
+    }
+}

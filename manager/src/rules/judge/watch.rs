@@ -1,0 +1,131 @@
+//! Whether a route, or a canary, fails a large share of its requests.
+//!
+//! The result only informs, so the word of one node is enough.
+
+use super::evidence::{SERVED_MIN, WINDOW, Window, serves_other_paths, views};
+use super::statistics::{LARGE_SHARE, failed_share};
+use shoal_model::ServiceId;
+use shoal_model::route::RouteKey;
+use shoal_model::survey::{Counts, Tally};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Fewer failures of visitors within the window raise no alarm.
+const FAILURES_MIN: u64 = 5;
+/// So many failed probes confirm what visitors see.
+const FAILED_PROBES_MIN: u64 = 2;
+/// Below this share of failures, an alarm ends.
+const USUAL_SHARE: f64 = 0.1;
+/// An alarm begins, and ends, once its cause has been there, or gone, for this long.
+const PERSISTENCE: Duration = Duration::from_secs(10);
+/// Good answers for this long outweigh the failures of the rest of the window.
+const RECOVERY: Duration = Duration::from_secs(6);
+
+/// How much fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Degree {
+    Many,
+    Most,
+}
+
+/// What fails in a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Alarm {
+    /// `None`: its canary.
+    pub(crate) route: Option<RouteKey>,
+    pub(crate) degree: Degree,
+}
+
+/// The gravest alarm of each service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Alarms {
+    pub(crate) services: BTreeMap<ServiceId, Alarm>,
+    /// This leader has watched for long enough that a service without an alarm is known to be well.
+    pub(crate) are_complete: bool,
+}
+
+/// The recent requests of a route or a canary. All times are by the loop's steady clock.
+#[derive(Debug, Default)]
+pub(crate) struct Watch {
+    recent: Window<Tally>,
+    /// The requests that made the leader begin the watch, and when. Their clients and paths are not known.
+    first: Option<(Duration, Counts)>,
+    is_raised: bool,
+    /// Since when the requests disagree with `is_raised`.
+    differs_since: Option<Duration>,
+    /// The highest since the alarm began.
+    degree: Option<Degree>,
+}
+
+impl Watch {
+    /// Begins because some of these requests have failed.
+    pub(crate) fn after(first: Counts, now: Duration) -> Self {
+        Self { first: Some((now, first)), ..Self::default() }
+    }
+
+    /// Begins because an earlier leader has raised an alarm for the route's service. Failing probes alone renew it.
+    pub(crate) fn inherited() -> Self {
+        Self { is_raised: true, ..Self::default() }
+    }
+
+    pub(crate) fn add(&mut self, tally: &Tally, now: Duration) {
+        self.recent.add(now, |slice| slice.merge(tally));
+    }
+
+    /// Raises or ends the alarm, and returns it.
+    pub(crate) fn assess(&mut self, now: Duration) -> Option<Degree> {
+        let found = self.failing(now);
+        if found.is_some() == self.is_raised {
+            self.differs_since = None;
+        } else if now >= *self.differs_since.get_or_insert(now) + PERSISTENCE {
+            self.is_raised = !self.is_raised;
+            self.differs_since = None;
+        }
+        self.degree = self.degree.max(found).filter(|_| self.is_raised);
+        self.degree
+    }
+
+    pub(crate) fn wants_probes(&self, now: Duration) -> bool {
+        self.is_raised || self.is_suspect(&self.sum(WINDOW, now), now)
+    }
+
+    /// Whether nothing has failed lately.
+    pub(crate) fn is_over(&self, now: Duration) -> bool {
+        !self.is_raised && self.sum(WINDOW, now).visitors().plus(self.first(now)).failed == 0
+    }
+
+    fn failing(&self, now: Duration) -> Option<Degree> {
+        let all = self.sum(WINDOW, now);
+        let latest = self.sum(RECOVERY, now);
+        let is_well =
+            |counts: Counts| counts.served >= SERVED_MIN && failed_share(counts) < USUAL_SHARE;
+        let is_widespread = views(&all).all(|view| self.is_large(view));
+        let is_confirmed = (self.is_raised || self.is_suspect(&all, now))
+            && all.probes.failed >= FAILED_PROBES_MIN
+            && failed_share(all.probes) >= USUAL_SHARE
+            && !is_well(latest.probes)
+            && !serves_other_paths(&all);
+        let share = failed_share(latest.visitors().plus(latest.probes));
+        let degree = if share > 0.5 { Degree::Most } else { Degree::Many };
+        ((is_widespread || is_confirmed) && !is_well(latest.visitors())).then_some(degree)
+    }
+
+    fn is_suspect(&self, all: &Tally, now: Duration) -> bool {
+        self.is_large(all.visitors()) || self.is_large(all.visitors().plus(self.first(now)))
+    }
+
+    fn is_large(&self, counts: Counts) -> bool {
+        let share_min = if self.is_raised { USUAL_SHARE } else { LARGE_SHARE };
+        counts.failed >= FAILURES_MIN && failed_share(counts) >= share_min
+    }
+
+    fn first(&self, now: Duration) -> Counts {
+        self.first.filter(|(at, _)| now < *at + WINDOW).unwrap_or_default().1
+    }
+
+    fn sum(&self, span: Duration, now: Duration) -> Tally {
+        let mut sum = Tally::default();
+        self.recent.last(span, now).for_each(|slice| sum.merge(slice));
+        sum
+    }
+}

@@ -1,0 +1,147 @@
+//! Surveys: how the leader learns which requests fail, while it judges a version or doubts a route.
+//!
+//! The leader sends each proxy a [`Survey`] again and again. The proxy answers with what it has counted since the survey
+//! before, so the numbers of two versions always cover the same time. An answer has no address and no URL, and its size does
+//! not depend on what visitors send.
+
+use crate::route::RouteKey;
+use crate::{ServiceId, TaskId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Clients and paths are each hashed into this many buckets, in the same way on all nodes.
+pub const BUCKETS: usize = 16;
+
+/// What a proxy is to count from now on. It stops counting whatever is left out.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Survey {
+    /// The routes, and whether the proxy is to [probe](Tally::probes) each.
+    pub routes: BTreeMap<RouteKey, bool>,
+    pub services: BTreeMap<ServiceId, Comparison>,
+}
+
+/// The two versions of a service whose requests are counted apart.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Comparison {
+    /// It changes with the tasks. Counting then begins again.
+    pub serial: u64,
+    pub tasks: Versions<BTreeSet<TaskId>>,
+    /// The route by which the proxy is to [probe](Tally::probes) both versions.
+    pub probe: Option<RouteKey>,
+}
+
+/// What a proxy has counted since the survey before. It has an entry for each one of the survey.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SurveyAnswer {
+    pub routes: BTreeMap<RouteKey, Tally>,
+    pub services: BTreeMap<ServiceId, Compared>,
+}
+
+/// The answer to a [`Comparison`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Compared {
+    pub serial: u64,
+    /// The service has had a visitor in the last seconds, also before the first survey.
+    pub is_visited: bool,
+    /// Each attempt counts, so a request that was repeated elsewhere still counts against the task that failed it.
+    pub tallies: Versions<Tally>,
+}
+
+/// Something that the old and the new version of a service each have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Versions<T> {
+    pub old: T,
+    pub new: T,
+}
+
+/// The requests of a route or a version. Each request of a visitor is in one bucket of `clients`, and in one of `paths`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Tally {
+    pub clients: [Counts; BUCKETS],
+    pub paths: [Counts; BUCKETS],
+    /// The proxy's own requests, which ask for the route's path with `GET`.
+    pub probes: Counts,
+}
+
+/// Some requests. One is counted when it is sent and again when it ends, which may be in a later survey. Sums saturate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Counts {
+    pub sent: u64,
+    /// Answers with a status below 500.
+    pub served: u64,
+    /// Answers with a status of 5xx, and requests that broke off or found no connection.
+    pub failed: u64,
+}
+
+/// The numbers by which a version is judged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Score {
+    pub visitors: Versions<Counts>,
+    pub probes: Versions<Counts>,
+}
+
+impl<T> Versions<T> {
+    /// Takes the same part of both.
+    pub fn map<U>(&self, part: impl Fn(&T) -> U) -> Versions<U> {
+        Versions { old: part(&self.old), new: part(&self.new) }
+    }
+}
+
+impl Tally {
+    /// All requests of visitors.
+    pub fn visitors(&self) -> Counts {
+        self.clients.iter().copied().sum()
+    }
+
+    /// Adds the requests of another time or another node.
+    pub fn merge(&mut self, other: &Self) {
+        let own = self.clients.iter_mut().chain(&mut self.paths);
+        for (sum, more) in own.zip(other.clients.iter().chain(&other.paths)) {
+            *sum = sum.plus(*more);
+        }
+        self.probes = self.probes.plus(other.probes);
+    }
+}
+
+impl Counts {
+    /// The requests of both.
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self {
+            sent: self.sent.saturating_add(other.sent),
+            served: self.served.saturating_add(other.served),
+            failed: self.failed.saturating_add(other.failed),
+        }
+    }
+
+    /// The requests that have ended.
+    pub const fn ended(self) -> u64 {
+        self.served.saturating_add(self.failed)
+    }
+
+    /// The requests that have ended, and those that still wait for an answer or were given up by their client.
+    pub fn total(self) -> u64 {
+        self.sent.max(self.ended())
+    }
+}
+
+impl std::iter::Sum for Counts {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), Self::plus)
+    }
+}
+
+/// `the new version failed 9 of 9 requests and the old one 0 of 11`, and the same for the probes if there were any.
+impl fmt::Display for Score {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = |counts: &Counts| format!("{} of {}", counts.failed, counts.ended());
+        let Versions { old, new } = self.visitors.map(shown);
+        write!(f, "the new version failed {new} requests and the old one {old}")?;
+        if self.probes.new.ended() == 0 {
+            return Ok(());
+        }
+        let Versions { old, new } = self.probes.map(shown);
+        write!(f, " (of the proxies' own requests, {new} and {old})")
+    }
+}

@@ -1,0 +1,91 @@
+//! The proxy's own requests, by which the leader confirms what the requests of visitors suggest.
+//!
+//! A probe asks for the path of a route with `GET`, as a visitor's first request would. It repeats nothing that a visitor has
+//! sent, and goes straight to a task, past the route's guards. Only its status is kept.
+
+use crate::headers::{self, Peer, text};
+use crate::link::{Kind, Link};
+use crate::meter::{Meter, Origin};
+use crate::table::Route;
+use crate::task::Task;
+use crate::upload::Upload;
+use hyper::body::Body as _;
+use hyper::header::{self, HeaderValue};
+use hyper::{Request, Uri};
+use shoal_model::route::{BackendProtocol, RouteTls};
+use std::net::Ipv4Addr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A probe that has no answer by then has failed.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// For how long the body is read, so that the task does not log a broken connection.
+const BODY_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// Sends a probe to each task, one after the other, and counts it in the task's meter.
+pub(crate) async fn send_all(route: &Route, targets: Vec<(Arc<Task>, Arc<Meter>)>) {
+    for (task, meter) in targets {
+        let Some(request) = request(route) else { return };
+        // The lease keeps the task from being stopped under the probe.
+        let _lease = task.lease();
+        if task.is_removed() {
+            continue;
+        }
+        let attempt = meter.begin(Origin::Probe);
+        let is_served = timeout(ANSWER_TIMEOUT, is_served(route, &task, request)).await;
+        attempt.end(is_served != Ok(true));
+    }
+}
+
+async fn is_served(route: &Route, task: &Task, request: Request<Upload>) -> bool {
+    let kind = Kind { port: route.source.port, is_http2: is_http2(route), owner: None };
+    let Ok(mut link) = Link::connect((task.address, kind.port).into(), kind).await else {
+        return false;
+    };
+    let Ok(response) = link.send(request).await else { return false };
+    let is_served = !response.status().is_server_error();
+    let mut body = response.into_body();
+    let reading = async {
+        while let Some(Ok(_)) =
+            std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        {}
+    };
+    if timeout(BODY_TIMEOUT, link.driving(reading)).await.is_ok() {
+        link.close_gently();
+    }
+    is_served
+}
+
+fn is_http2(route: &Route) -> bool {
+    route.source.options.protocol == BackendProtocol::H2c
+}
+
+/// `None` if the route leads to no task.
+fn request(route: &Route) -> Option<Request<Upload>> {
+    let options = &route.source.options;
+    if route.source.port == 0 || options.redirect.is_some() {
+        return None;
+    }
+    let host = route.key.host.as_str().replace('*', "www");
+    let prefix = route.key.path.as_str();
+    let is_stripped = options.strip_prefix && !route.key.path.is_root();
+    let path = if is_stripped { "/" } else { prefix };
+    let mut request = Request::new(Upload::default());
+    let target = if is_http2(route) { format!("http://{host}{path}") } else { path.to_owned() };
+    *request.uri_mut() = target.parse::<Uri>().ok()?;
+    // A task may grant more to a client on loopback, so the probe claims no address.
+    let peer = Peer::new(Ipv4Addr::UNSPECIFIED.into(), options.tls != RouteTls::Off);
+    let all = request.headers_mut();
+    headers::forward(all, &text(host), &peer, &[]);
+    all.insert(header::USER_AGENT, HeaderValue::from_static("shoal-probe"));
+    all.insert(header::ACCEPT, HeaderValue::from_static("*/*"));
+    if is_stripped {
+        all.insert(headers::PREFIX, text(prefix.to_owned()));
+    }
+    if is_http2(route) {
+        all.remove(header::HOST);
+    }
+    Some(request)
+}

@@ -1,0 +1,106 @@
+//! Answers the leader's [surveys](shoal_model::survey): keeps a meter for each route and version that the last one named.
+
+use crate::meter::Meter;
+use crate::probe;
+use crate::table::{Route, Table};
+use crate::task::Task;
+use shoal_model::route::RouteKey;
+use shoal_model::survey::{Compared, Comparison, Survey, SurveyAnswer, Versions};
+use shoal_model::{ServiceId, TaskId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
+
+/// The probes that one survey sends to a route, or to each version.
+const PROBES_PER_SURVEY: usize = 4;
+/// Counts that nobody has fetched for so long were ordered by a leader that is gone.
+const LAPSE: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct Surveys {
+    answered_at: Option<Instant>,
+    routes: BTreeMap<RouteKey, Arc<Meter>>,
+    /// With the [serial](Comparison::serial) of each.
+    services: BTreeMap<ServiceId, (u64, Versions<Arc<Meter>>)>,
+    /// A service has one probe at a time, so probes slow down with it and can't overload it.
+    probing: BTreeMap<ServiceId, JoinHandle<()>>,
+    /// Moves on with each survey, so that probes reach all tasks in turn.
+    turn: usize,
+}
+
+impl Surveys {
+    pub(crate) fn answer(&mut self, table: &Table, survey: &Survey) -> SurveyAnswer {
+        if self.answered_at.replace(Instant::now()).is_some_and(|at| at.elapsed() > LAPSE) {
+            self.routes.clear();
+            self.services.clear();
+        }
+        self.routes.retain(|key, _| survey.routes.contains_key(key));
+        self.services.retain(|id, (serial, _)| {
+            survey.services.get(id).is_some_and(|comparison| comparison.serial == *serial)
+        });
+        self.probing.retain(|_, probes| !probes.is_finished());
+        self.turn = self.turn.wrapping_add(1);
+        let mut answer = SurveyAnswer::default();
+        for (id, comparison) in &survey.services {
+            answer.services.insert(*id, self.compare(table, *id, comparison));
+        }
+        // The routes of one service take turns with its one probe.
+        let mut routes = Vec::from_iter(&survey.routes);
+        let first = self.turn.checked_rem(routes.len()).unwrap_or(0);
+        routes.rotate_left(first);
+        for (key, is_probed) in routes {
+            let meter = Arc::clone(self.routes.entry(key.clone()).or_default());
+            answer.routes.insert(key.clone(), meter.take());
+            let Some(route) = table.route_of(key) else { continue };
+            route.meter.attach(&meter);
+            if *is_probed {
+                let tasks = self.in_turn(&route.service.tasks());
+                self.probe(route, tasks.into_iter().map(|task| (task, meter.clone())).collect());
+            }
+        }
+        answer
+    }
+
+    fn compare(&mut self, table: &Table, id: ServiceId, comparison: &Comparison) -> Compared {
+        let serial = comparison.serial;
+        let meters = self.services.entry(id).or_insert_with(|| (serial, Versions::default()));
+        let meters = meters.1.clone();
+        let tallies = meters.map(|meter| meter.take());
+        let service = table.service_of(id);
+        let all = service.map(|service| service.tasks()).unwrap_or_default();
+        let tasks = comparison.tasks.map(|ids: &BTreeSet<TaskId>| {
+            Vec::from_iter(all.iter().filter(|task| ids.contains(&task.id)).cloned())
+        });
+        // The counts of two versions compare only if they begin at the same time.
+        if !tasks.old.is_empty() && !tasks.new.is_empty() {
+            tasks.old.iter().for_each(|task| task.meter.attach(&meters.old));
+            tasks.new.iter().for_each(|task| task.meter.attach(&meters.new));
+            let route = comparison.probe.as_ref().and_then(|key| table.route_of(key));
+            if let Some(route) = route.filter(|route| route.source.service_id == id) {
+                let pairs = self.in_turn(&tasks.new).into_iter().zip(self.in_turn(&tasks.old));
+                let targets = pairs
+                    .flat_map(|(new, old)| [(new, meters.new.clone()), (old, meters.old.clone())]);
+                self.probe(route, targets.collect());
+            }
+        }
+        Compared {
+            serial,
+            is_visited: service.is_some_and(|service| service.is_visited()),
+            tallies,
+        }
+    }
+
+    /// The tasks that get the probes of this survey.
+    fn in_turn(&self, tasks: &[Arc<Task>]) -> Vec<Arc<Task>> {
+        let first = self.turn.checked_rem(tasks.len()).unwrap_or(0);
+        tasks.iter().cycle().skip(first).take(PROBES_PER_SURVEY).cloned().collect()
+    }
+
+    fn probe(&mut self, route: &Arc<Route>, targets: Vec<(Arc<Task>, Arc<Meter>)>) {
+        let route = Arc::clone(route);
+        self.probing.entry(route.source.service_id).or_insert_with(|| {
+            shoal_spawn::spawn(async move { probe::send_all(&route, targets).await })
+        });
+    }
+}
