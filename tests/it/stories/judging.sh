@@ -22,6 +22,10 @@ soon has "was rolled back: $numbers" status
 has "$numbers" docker events --since "$began" --until "$(this_moment)" -f type=service
 echo "$(grep -c bad visits) requests failed: $(message)" >&2
 
+# A version that hangs up is taken back too, although the proxy repeats each of its requests with the old one.
+refused "update rolled back: $numbers" shoal svc update --args 'nc -ll -p 80 -e true' shop
+no_match -vx -e 1 -e bad visits
+
 # A canary aborts itself, unless that is turned off.
 shoal svc update -d --canary 50% --env-add V=bad shop
 soon is rollback_completed state shop

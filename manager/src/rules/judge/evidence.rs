@@ -3,7 +3,7 @@
 use super::statistics::failed_share;
 use shoal_model::NodeId;
 use shoal_model::survey::{Counts, Score, Tally, Versions};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// How far a [`Window`] looks back.
@@ -30,6 +30,11 @@ impl Evidence {
         let mut all = Self::default();
         parts.flat_map(|part| &part.0).for_each(|(node_id, tallies)| all.add(*node_id, tallies));
         all
+    }
+
+    /// Forgets what all other nodes have counted.
+    pub(super) fn keep(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.0.retain(|node_id, _| nodes.contains(node_id));
     }
 
     /// The sums over all nodes.

@@ -156,6 +156,23 @@ fn one_client_one_path_or_one_lying_node_fails_no_release() {
 }
 
 #[test]
+fn a_node_that_lies_and_then_withdraws_fails_no_release() {
+    let release = Release { spec_version: 2, started_at: Timestamp(0), is_canary: true };
+    let mut trial = Trial::new(release, 0);
+    let tasks = Versions { old: 1, new: 2 }.map(|id| BTreeSet::from([TaskId::from_bits(*id)]));
+    let now = Duration::ZERO;
+    trial.line_up(Lineup { tasks, percent: 10 }, now);
+    let tallies = Versions { old: flood(100, 0), new: flood(0, 100) };
+    let lie = Compared { serial: trial.comparison().serial, is_visited: true, tallies };
+    let [honest, liar] = [1, 2].map(NodeId::from_bits);
+    for nodes in [BTreeSet::from([honest, liar]), BTreeSet::from([honest])] {
+        trial.add(liar, &lie, now);
+        let verdict = trial.assess(Some(Rules { promote_after: None }), &nodes, now);
+        assert_eq!(verdict, Verdict::NoObjection);
+    }
+}
+
+#[test]
 fn a_canary_is_promoted_after_its_time_if_it_has_had_enough_requests_and_is_no_worse() {
     for site in [
         PROMOTING,

@@ -128,7 +128,11 @@ impl Trial {
             return Verdict::NoObjection;
         };
         let has_second_node = nodes.len() > 1;
-        let recent = Evidence::joined(self.recent.last(WINDOW, now));
+        let mut recent = Evidence::joined(self.recent.last(WINDOW, now));
+        // Otherwise a node could lie and then withdraw, and its numbers would pass for those of the only node.
+        for evidence in [&mut recent, &mut self.total, &mut self.inquiry] {
+            evidence.keep(nodes);
+        }
         let is_suspected = self.lineup.has_both()
             && [&recent, &self.total].iter().any(|part| self.is_suspect(part, has_second_node));
         self.suspected_since = is_suspected.then(|| self.suspected_since.unwrap_or(now));
