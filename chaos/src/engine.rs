@@ -9,8 +9,11 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal_agent::runtime::{ContainerChange, ContainerPhase, Exit, Found, Health, Running};
+use shoal_agent::runtime::{
+    ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running,
+};
 use shoal_agent::{RuntimeError, TaskRuntime};
+use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
 use std::collections::BTreeMap;
@@ -370,6 +373,11 @@ impl TaskRuntime for FakeEngine {
             ContainerPhase::Exited(exit) => Ok(ContainerChange::Exited(exit)),
             ContainerPhase::Created | ContainerPhase::Running(_) => Err(missing(id)),
         }
+    }
+
+    /// A program listens from its start on.
+    async fn probe(&self, _: ContainerId, _: ProbeKind, _: &Check, _: Duration) -> Finding {
+        Finding::Passed
     }
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {

@@ -16,6 +16,7 @@
 //!   platforms. Nothing else parses them, so managers, nodes and the client always agree on their meaning.
 //! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time zone, so every manager
 //!   computes the same times.
+//! * `route_defaults` says how a service is updated where its spec is silent.
 //! * `template` expands the placeholders in a spec.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
@@ -77,6 +78,7 @@ pub mod reference;
 pub mod resources;
 mod role;
 pub mod route;
+pub mod route_defaults;
 pub mod rpc;
 pub mod schedule;
 pub mod secret;

@@ -42,6 +42,10 @@ pub enum NetFeedRequest {
     Suspects(BTreeSet<NodeId>),
     /// The answer to a [`NetFeedMessage::Survey`]. `None`: no proxy runs that could give one.
     Surveyed(Option<crate::survey::SurveyAnswer>),
+    /// These tasks are out of rotation, and still have requests of the node's proxy. A feed begins with none. The message
+    /// precedes the [`Self::Applied`] that takes such a task out, and only a leader that [asks](NetProxy::reports_draining)
+    /// gets it.
+    Draining(BTreeSet<TaskId>),
 }
 
 /// A message of the network feed from the leader to the node.
@@ -289,6 +293,9 @@ pub struct NetRouted {
 pub struct NetProxy {
     pub id: NodeId,
     pub settings: ProxySettings,
+    /// The leader wants [`NetFeedRequest::Draining`]. For a leader of 0.1.0, the node delays its acknowledgements instead.
+    #[serde(default, with = "Added::<9, 227>")]
+    pub reports_draining: bool,
 }
 
 /// The routes of one service. The receiver fills in [`ProxyRoute::auth_service_id`].

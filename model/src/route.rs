@@ -282,6 +282,11 @@ impl RouteSpec {
         Self { key, port, options: RouteOptions::default(), basic_auth: None }
     }
 
+    /// The port at which tasks get the route's requests. `None` if the proxy answers all of them itself.
+    pub fn task_port(&self) -> Option<u16> {
+        (self.port != 0 && self.options.redirect.is_none()).then_some(self.port)
+    }
+
     /// A route that refuses every request, so that no other route serves them. It allows only an address that no
     /// client has, which the proxies of every version understand.
     pub fn closed(key: RouteKey) -> Self {

@@ -4,11 +4,13 @@ use crate::automation::Automation;
 use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
+use crate::route_defaults::{self, Defaults, Rules};
 use crate::schedule::{RunState, Runs};
 use crate::spec::{OnPartition, PortConfig, UpdateConfig, UpdateOrder};
 use crate::{Meta, ServiceId, ServiceSpec, Task, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Where the update of a service stands.
 #[derive(
@@ -155,6 +157,9 @@ pub struct Service {
     pub history: History,
     /// The runs of a scheduled job. Lists of services leave them out.
     pub runs: Runs,
+    /// Which defaults fill in what its spec leaves open.
+    #[serde(default, with = "crate::codec::Added::<9, 225>")]
+    pub defaults: Defaults,
 }
 
 impl Service {
@@ -173,11 +178,60 @@ impl Service {
         Some(history::restored(self.canary().and(self.last_good_spec())?, &self.spec))
     }
 
-    /// The settings of the update or rollback in progress.
-    pub fn rollout(&self) -> &UpdateConfig {
+    /// Whether the service has a route and no data of its own, and so gets the [defaults](route_defaults) of such a one.
+    pub fn has_route_defaults(&self) -> bool {
+        self.defaults.apply_to(&self.spec)
+    }
+
+    /// The settings of an update, with the defaults filled in.
+    pub fn update_config(&self) -> UpdateConfig {
+        if self.has_route_defaults() {
+            route_defaults::update(&self.spec)
+        } else {
+            self.spec.update
+        }
+    }
+
+    /// The settings of a rollback to this spec, with the defaults filled in.
+    pub fn rollback_config(&self) -> UpdateConfig {
+        match (self.spec.has_rollback, self.has_route_defaults()) {
+            (false, _) => self.update_config(),
+            (true, false) => self.spec.rollback,
+            (true, true) => route_defaults::rollback(&self.spec),
+        }
+    }
+
+    /// How long a task that is to stop may finish the requests of its routes. `others_serve`: another task takes the new
+    /// requests meanwhile.
+    pub fn drain_timeout(&self, others_serve: bool) -> Duration {
+        match self.spec.drain_timeout_ms {
+            Some(ms) => Duration::from_millis(ms),
+            None if others_serve && self.defaults != Defaults::Swarm => route_defaults::DRAIN,
+            None => route_defaults::DRAIN_ALONE,
+        }
+    }
+
+    /// Sums up how the service is updated. `None` unless it has a route.
+    pub fn rules(&self) -> Option<Rules> {
+        let millis = |others_serve| {
+            u64::try_from(self.drain_timeout(others_serve).as_millis()).unwrap_or(u64::MAX)
+        };
+        let config = self.update_config();
+        let starts_first = self.starts_first_by(&config);
+        (self.defaults.is_routed(&self.spec) && self.spec.job.is_none()).then(|| Rules {
+            order: if starts_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst },
+            failure_action: config.failure_action,
+            awaits_ports: self.has_route_defaults(),
+            drain_timeout_ms: millis(true),
+            drain_timeout_alone_ms: millis(false),
+        })
+    }
+
+    /// The settings of the update or rollback in progress, with the defaults filled in.
+    pub fn rollout(&self) -> UpdateConfig {
         let rolls_back =
             self.update_status.as_ref().is_some_and(|status| status.state.is_rollback());
-        if rolls_back && self.spec.has_rollback { &self.spec.rollback } else { &self.spec.update }
+        if rolls_back { self.rollback_config() } else { self.update_config() }
     }
 
     /// The monitor window of a new task. The default one grows until the readiness probe can fail within it.
@@ -196,10 +250,14 @@ impl Service {
     }
 
     /// A new task starts beside the old one. A named volume rules that out, and so does `--on-partition stop`, which
-    /// promises that a slot never runs twice.
+    /// promises that a slot never runs twice. Under the defaults of a route, tasks may share a volume that they only read.
     pub fn starts_first(&self) -> bool {
-        self.rollout().order == UpdateOrder::StartFirst
-            && self.spec.task.named_volumes().next().is_none()
+        self.starts_first_by(&self.rollout())
+    }
+
+    fn starts_first_by(&self, config: &UpdateConfig) -> bool {
+        config.order == UpdateOrder::StartFirst
+            && (self.spec.task.named_volumes().next().is_none() || self.has_route_defaults())
             && self.spec.effective_on_partition() == OnPartition::Keep
     }
 

@@ -67,6 +67,9 @@ pub struct ServiceSpec {
     pub routes: Vec<crate::route::RouteSpec>,
     /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them replaces no task.
     pub volumes: std::collections::BTreeMap<String, crate::storage::policy::VolumePolicy>,
+    /// How long a task that is to stop may finish the requests of its routes. See [`crate::Service::drain_timeout`].
+    #[serde(default, with = "crate::codec::Setting::<9, 222>")]
+    pub drain_timeout_ms: Option<u64>,
 }
 
 /// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker
@@ -398,6 +401,12 @@ pub struct UpdateConfig {
     pub max_failure_permille: u32,
     /// Whether the old task stops or the new one starts first.
     pub order: UpdateOrder,
+    /// The user has written `stop-first`. Otherwise that order only stands for the [default](crate::route_defaults).
+    #[serde(default, with = "crate::codec::Added::<9, 220>")]
+    pub states_stop_first: bool,
+    /// The user has written `pause`. Otherwise that action only stands for the default.
+    #[serde(default, with = "crate::codec::Added::<9, 221>")]
+    pub states_pause: bool,
 }
 
 /// Docker's default monitor window.
@@ -407,6 +416,23 @@ const MONITOR_DEFAULT_NS: u64 = 5_000_000_000;
 const PROBATION_DEFAULT_NS: u64 = 2_000_000_000;
 
 impl UpdateConfig {
+    /// The order, unless the user has left it open.
+    pub fn stated_order(&self) -> Option<UpdateOrder> {
+        (self.states_stop_first || self.order != UpdateOrder::StopFirst).then_some(self.order)
+    }
+
+    /// The failure action, unless the user has left it open.
+    pub fn stated_failure_action(&self) -> Option<FailureAction> {
+        let is_stated = self.states_pause || self.failure_action != FailureAction::Pause;
+        is_stated.then_some(self.failure_action)
+    }
+
+    /// The same settings as 0.1.0 stores them, which can't tell `stop-first` and `pause` from silence.
+    #[must_use]
+    pub const fn unstated(self) -> Self {
+        Self { states_stop_first: false, states_pause: false, ..self }
+    }
+
     /// How long a new task must serve before its exit no longer fails the update.
     pub const fn window_ns(&self) -> u64 {
         if self.monitor_ns == 0 { MONITOR_DEFAULT_NS } else { self.monitor_ns }
@@ -431,6 +457,8 @@ impl Default for UpdateConfig {
             monitor_ns: MONITOR_DEFAULT_NS,
             max_failure_permille: 0,
             order: UpdateOrder::StopFirst,
+            states_stop_first: false,
+            states_pause: false,
         }
     }
 }

@@ -281,6 +281,9 @@ pub struct TaskStatus {
     /// [`NESTED_VOLUMES_MAX`].
     #[serde(default, with = "Added::<9, 62>")]
     pub nested_volumes: Vec<NestedVolume>,
+    /// Its container runs, and only its [`Task::route_ports`] keep it from being ready.
+    #[serde(default, with = "Added::<9, 223>")]
+    pub awaits_port: bool,
 }
 
 /// Maximum length of [`TaskStatus::nested_volumes`].
@@ -370,6 +373,10 @@ pub struct Task {
     /// Set if the task runs one command for a client, and is no replica of its service.
     #[serde(default, with = "Setting::<9, 321>")]
     pub one_off: Option<OneOff>,
+    /// Each new container of the task is ready only once it takes connections at these TCP ports, which are sorted. Unless
+    /// an update watches the task, one of them is enough.
+    #[serde(default, with = "Added::<9, 224>")]
+    pub route_ports: Vec<u16>,
 }
 
 impl Task {

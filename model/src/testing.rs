@@ -80,6 +80,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         automation: Default::default(),
         history: History::default(),
         runs: Runs::default(),
+        defaults: Default::default(),
     }
 }
 
@@ -132,6 +133,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         advanced_at: None,
         routed: false,
         one_off: None,
+        route_ports: Vec::new(),
     }
 }
 

@@ -128,6 +128,21 @@ fn root_requests_roll_an_update_back_and_abort_or_promote_a_canary() {
 }
 
 #[test]
+fn root_the_defaults_of_a_route_come_and_go_with_it_and_yield_to_the_spec() {
+    with_cluster(1, 0, async |test| tell(test, "route_defaults choice", &[]).await);
+}
+
+#[test]
+fn root_a_task_is_ready_only_when_the_port_of_its_route_is_open() {
+    with_cluster(1, 0, async |test| tell(test, "route_defaults ports", &[]).await);
+}
+
+#[test]
+fn root_a_task_is_stopped_only_when_its_requests_have_ended() {
+    with_cluster(1, 1, async |test| tell(test, "route_defaults drain", &[]).await);
+}
+
+#[test]
 fn root_a_locked_cluster_gets_new_keys_and_outlives_its_quorum() {
     story("keys");
 }

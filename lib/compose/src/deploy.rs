@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::report::suggestion;
 use crate::{container, read, volume_policy};
 use shoal_wire::docker::autoscale::Autoscale;
-use shoal_wire::docker::labels::{MILLISECONDS, SECONDS};
+use shoal_wire::docker::labels::{MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS};
 use shoal_wire::docker::service::{
     EndpointMode, EndpointSpec, FailureAction, Global, Replicated, ReplicatedJob, ServiceMode,
     ServiceSpec, UpdateConfig, UpdateOrder,
@@ -62,6 +62,11 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
             shm_size_bytes: service.read("shm_size", read::bytes),
             cpu_shares: service.read("cpu_shares", cpu_shares),
             devices: hardware.devices,
+            drain_timeout_ms: either(
+                deploy.take("x-drain-timeout"),
+                service.take("x-drain-timeout"),
+                drain_timeout,
+            ),
             autoscale: either(deploy.take("x-autoscale"), service.take("x-autoscale"), autoscale)
                 .unwrap_or_default(),
             judge: either(deploy.take("x-judge"), service.take("x-judge"), judge)
@@ -150,6 +155,11 @@ fn follow_image(node: &Node) -> Result<u32> {
     (SECONDS.parse)(node.text()?).ok_or_else(|| node.expected(SECONDS.expected))
 }
 
+fn drain_timeout(node: &Node) -> Result<u64> {
+    let form = MILLISECONDS_OR_ZERO;
+    (form.parse)(node.text()?).ok_or_else(|| node.expected(form.expected))
+}
+
 fn update_config(fields: &mut Fields<'_>) -> UpdateConfig {
     let actions = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
     let orders = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
@@ -158,16 +168,16 @@ fn update_config(fields: &mut Fields<'_>) -> UpdateConfig {
         delay: fields.read("delay", read::duration),
         monitor: fields.read("monitor", read::duration),
         max_failure_ratio: fields.read("max_failure_ratio", read::ratio),
-        failure_action: fields.word("failure_action", &actions).unwrap_or_default(),
-        order: fields.word("order", &orders).unwrap_or_default(),
+        failure_action: fields.word("failure_action", &actions),
+        order: fields.word("order", &orders),
     }
 }
 
 fn rollback_config(node: &Node) -> Result<UpdateConfig> {
     let mut config = Fields::whole(node, update_config)?;
-    if config.failure_action == FailureAction::Rollback {
+    if config.failure_action == Some(FailureAction::Rollback) {
         node.warn("a rollback can't be rolled back: it pauses if it fails");
-        config.failure_action = FailureAction::Pause;
+        config.failure_action = Some(FailureAction::Pause);
     }
     Ok(config)
 }

@@ -15,6 +15,7 @@ const EXTENSIONS: [(&str, &[&str]); 2] = [
         &[
             "x-apart",
             "x-autoscale",
+            "x-drain-timeout",
             "x-follow-image",
             "x-judge",
             "x-near",

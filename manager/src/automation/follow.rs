@@ -184,6 +184,8 @@ async fn update(
         let mut actions = service::update(state, &stored, spec, false, now)?;
         for action in &mut actions {
             if let StoreAction::Update(Object::Service(service)) = action {
+                // Nobody has deployed the service, so one of 0.1.0 is updated as it always was.
+                service.defaults = stored.defaults;
                 // A tag that returns to an earlier image rolls nothing back, so it may move forward again.
                 service.automation.rolled_back.clone_from(&stored.automation.rolled_back);
                 let text = format!("the tag has moved, and an update to `{image}` was started");

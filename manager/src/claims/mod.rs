@@ -28,6 +28,6 @@ mod volume;
 pub use budget::Budgets;
 pub(crate) use budget::Lane;
 pub(crate) use check::{Checked, Claim, Reporter};
-pub(crate) use proxy::{proxy_report, survey_answer, suspects};
+pub(crate) use proxy::{draining, proxy_report, survey_answer, suspects};
 pub(crate) use rivals::yield_to_rivals;
 pub(crate) use volume::{CheckedReport, NodeReports, found_data, volume_reports};

@@ -1,10 +1,10 @@
 //! The rules for what a node says in its network feed: about its proxy, and about its peers.
 
 use crate::store::State;
-use shoal_model::NodeId;
 use shoal_model::error::printable_bytes;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::survey::SurveyAnswer;
+use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeSet;
 
 const PROBLEM_BYTES_MAX: usize = 512;
@@ -28,6 +28,11 @@ pub(crate) fn survey_answer(state: &State, answer: SurveyAnswer) -> SurveyAnswer
     routes.retain(|key, _| state.route(key).is_some());
     services.retain(|id, _| state.service(*id).is_some());
     SurveyAnswer { routes, services }
+}
+
+/// Keeps only the tasks that exist. A node can delay the stop of any task by this, but not beyond its drain timeout.
+pub(crate) fn draining(state: &State, tasks: BTreeSet<TaskId>) -> BTreeSet<TaskId> {
+    tasks.into_iter().filter(|id| state.task(*id).is_some()).collect()
 }
 
 /// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing is decided by it.

@@ -33,6 +33,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         refusals: _,
         pulled_bytes,
         nested_volumes,
+        awaits_port,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable_bytes(text, STATUS_TEXT_BYTES_MAX);
@@ -59,6 +60,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         // Only the scheduler refuses.
         refusals: Vec::new(),
         pulled_bytes,
+        awaits_port: awaits_port && !ready,
         nested_volumes: (nested_volumes.into_iter().take(NESTED_VOLUMES_MAX))
             .filter_map(|reported| nested_volume(reported, task))
             .collect(),

@@ -1,6 +1,7 @@
 //! How each place of a service stands: a slot, or a node of a global service.
 
 use super::inputs::{Cause, GRACE};
+use crate::rules::orchestrator::missed_port;
 use crate::store::{State, holds_node};
 use shoal_model::task::ExitRecord;
 use shoal_model::volume::SlotKey;
@@ -166,7 +167,9 @@ impl<'a> Place<'a> {
         let has_failed =
             |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
         let is_retry = task.not_before.is_some() || self.last_end(task).is_some_and(has_failed);
+        let service = self.state.service(task.service_id);
         !status.state.is_terminal()
+            && service.is_none_or(|service| missed_port(self.state, service, task, now).is_none())
             && status.refusals.is_empty()
             && status.has_had_no_fault()
             && !status.exits.iter().any(ExitRecord::is_success)

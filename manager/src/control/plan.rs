@@ -102,6 +102,7 @@ pub(super) fn outcome(
             next_run: after
                 .and_then(|service| service.runs.next_due(service.spec.schedule.as_ref()?)),
             starts_run: after.is_some_and(|after| starts_run(before.service(id), after)),
+            rules: after.and_then(|service| service.rules()),
             serving_min,
             unfinished,
             ..ServicePlan::default()

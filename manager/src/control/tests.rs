@@ -2,6 +2,7 @@
 
 mod automation;
 mod canary;
+mod defaults;
 mod guards;
 mod labels;
 mod networks;

@@ -77,6 +77,7 @@ fn same_for_node(before: &Task, after: &Task) -> bool {
     before.desired == after.desired
         && before.volumes == after.volumes
         && before.ports == after.ports
+        && before.route_ports == after.route_ports
         && before.monitor_ns == after.monitor_ns
         && before.on_partition == after.on_partition
         && before.status.state.is_terminal() == after.status.state.is_terminal()

@@ -4,7 +4,8 @@
 //! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when every node with a
 //! live lease has applied that version of the networks, or when the leases of those that have not are over: a node that
 //! is cut off can't be waited for. A client that has just looked a name up still has to connect,
-//! so a task that is found by name alone waits a little longer.
+//! so a task that is found by name alone waits a little longer. A task that still has requests of a proxy waits for their
+//! end, but not beyond its drain timeout.
 //!
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and restarts the wait.
 
@@ -12,8 +13,8 @@ use super::leases::CONFIRMED_FOR;
 use super::live::{Live, resend_drained};
 use crate::context::Context;
 use crate::netfeed::{FeedTerm, is_reachable};
-use crate::rules::task::is_lost;
-use crate::store::{Change, Entity, State};
+use crate::rules::task::{in_rotation, is_lost};
+use crate::store::{Change, Entity, State, Store};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use shoal_model::command::ObjectKey;
@@ -29,7 +30,7 @@ use tracing::warn;
 /// The time that a client has between an answer for a name and its connection.
 const LOOKUP_GRACE: Duration = Duration::from_millis(300);
 
-/// How often the gate checks whether leases have ended, while it holds tasks.
+/// How often the gate checks whether leases and requests have ended, while it holds tasks.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
 /// Tasks whose stop request is still held back.
@@ -51,6 +52,8 @@ struct Inner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Held {
     node_id: NodeId,
+    /// When the wait began.
+    since: Instant,
     /// The version of the network state from which the task takes no new connections.
     version: Version,
     /// By this time every lease that a node held when the wait began has ended.
@@ -85,6 +88,16 @@ fn rest(state: &State, task: &Task) -> Duration {
     } else {
         LOOKUP_GRACE
     }
+}
+
+/// How long the task may finish its requests. That is less while no other task serves, because its successor may be
+/// waiting for its end.
+fn drain_timeout(state: &State, id: TaskId) -> Duration {
+    let service = state.task(id).and_then(|task| state.service(task.service_id));
+    service.map_or(Duration::ZERO, |service| {
+        let mut tasks = state.tasks_by_service(service.id);
+        service.drain_timeout(tasks.any(|other| in_rotation(state, other)))
+    })
 }
 
 /// The result of checking the gate.
@@ -156,6 +169,7 @@ impl Gate {
         if let Entry::Vacant(free) = inner.held.entry(task.id) {
             free.insert(Held {
                 node_id,
+                since: now,
                 version: task.meta.version,
                 until: now.max(self.alone_from) + state.heartbeats().lease,
                 rest: rest(state, task),
@@ -170,8 +184,13 @@ impl Gate {
         self.inner.lock().held.is_empty()
     }
 
-    /// Releases the tasks that have waited long enough.
-    fn open(&self, confirmed: Version, now: Instant) -> Opened {
+    /// Releases the tasks that have waited long enough. `timeouts` has the drain timeout of each task with open requests.
+    fn open(
+        &self,
+        confirmed: Version,
+        timeouts: &BTreeMap<TaskId, Duration>,
+        now: Instant,
+    ) -> Opened {
         let mut inner = self.inner.lock();
         let mut opened = Opened::default();
         for (id, held) in &mut inner.held {
@@ -185,7 +204,12 @@ impl Gate {
                 }
                 held.rests_until = Some(now + held.rest);
             }
-            if held.rests_until.is_some_and(|until| now >= until) {
+            if held.rests_until.is_none_or(|until| now < until) {
+                continue;
+            }
+            if timeouts.get(id).is_some_and(|timeout| now < held.since + *timeout) {
+                held.rests_until = Some(now + LEASES_PERIOD);
+            } else {
                 opened.tasks.push((held.node_id, *id));
             }
         }
@@ -205,28 +229,39 @@ impl Gate {
 }
 
 /// Waits until every node with a live lease routes by the stored statuses of the tasks of `node_id`. That node stops
-/// them by itself, because its machine shuts down. Returns false if that was not confirmed.
+/// them by itself, because its machine shuts down. Returns false if that was not confirmed. Open requests get what is left
+/// of the same time, whatever their drain timeout is.
 pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
     let state = context.store.view();
     let feeds = context.netfeeds.clone();
     let reachable = state.tasks_by_node(node_id).filter(|task| is_reachable(task));
-    let newest = reachable.map(|task| task.meta.version).max();
+    let versions: BTreeMap<_, _> = reachable.map(|task| (task.id, task.meta.version)).collect();
+    let newest = versions.values().copied().max();
     let deadline = Instant::now() + state.heartbeats().lease + CONFIRMED_FOR;
     Box::pin(async move {
         let Some(version) = newest else { return true };
         let confirmed = feeds.wait_confirmed(version, deadline).await;
         tokio::time::sleep(LOOKUP_GRACE).await;
+        while Instant::now() < deadline
+            && feeds.draining().iter().any(|id| versions.contains_key(id))
+        {
+            tokio::time::sleep(LEASES_PERIOD).await;
+        }
         confirmed.is_ok()
     })
 }
 
 /// Releases held tasks as the nodes confirm network versions, or as their leases end.
-pub(super) async fn run(gate: &Gate, feeds: &FeedTerm, live: &Mutex<Live>) {
+pub(super) async fn run(gate: &Gate, store: &Store, feeds: &FeedTerm, live: &Mutex<Live>) {
     let mut progress = feeds.progress();
     loop {
         progress.borrow_and_update();
         if !gate.is_empty() {
-            let opened = gate.open(feeds.confirmed(), Instant::now());
+            let confirmed = feeds.confirmed();
+            let state = store.view();
+            let draining = feeds.draining().into_iter();
+            let timeouts = draining.map(|id| (id, drain_timeout(&state, id))).collect();
+            let opened = gate.open(confirmed, &timeouts, Instant::now());
             for version in &opened.overdue {
                 let nodes = feeds.missing(*version);
                 warn!(%version, ?nodes, "stopping tasks although some nodes have not confirmed that they stopped \
@@ -266,11 +301,40 @@ mod tests {
         let task_id = TaskId::from_bits(2);
         let gate = Gate::new(start);
         let version = Version(7);
-        let held = Held { node_id, version, until: start + 10 * rest, rest, rests_until: None };
+        let held = Held {
+            node_id,
+            since: start,
+            version,
+            until: start + 10 * rest,
+            rest,
+            rests_until: None,
+        };
         gate.inner.lock().held.insert(task_id, held);
-        assert_eq!(gate.open(version, start).tasks, []);
-        assert_eq!(gate.open(Version(0), start + rest).tasks, []);
-        assert_eq!(gate.open(version, start + 2 * rest).tasks, []);
-        assert_eq!(gate.open(version, start + 3 * rest).tasks, [(node_id, task_id)]);
+        let released = |confirmed, now| gate.open(confirmed, &BTreeMap::new(), now).tasks;
+        assert_eq!(released(version, start), []);
+        assert_eq!(released(Version(0), start + rest), []);
+        assert_eq!(released(version, start + 2 * rest), []);
+        assert_eq!(released(version, start + 3 * rest), [(node_id, task_id)]);
+    }
+
+    #[test]
+    fn only_a_task_with_open_requests_waits_and_only_for_its_drain_timeout() {
+        let start = Instant::now();
+        let node_id = NodeId::from_bits(1);
+        let [idle, finishing, endless] = [1, 2, 3].map(TaskId::from_bits);
+        let gate = Gate::new(start);
+        let version = Version(7);
+        let rest = Duration::ZERO;
+        let held = Held { node_id, since: start, version, until: start, rest, rests_until: None };
+        gate.inner.lock().held.extend([idle, finishing, endless].map(|id| (id, held)));
+        let released = |seconds, draining: &[TaskId]| {
+            let timeouts = draining.iter().map(|id| (*id, Duration::from_secs(30))).collect();
+            gate.open(version, &timeouts, start + Duration::from_secs(seconds)).tasks
+        };
+        assert_eq!(released(0, &[finishing, endless]), [(node_id, idle)]);
+        assert!(gate.next() > Some(start), "the loop would spin");
+        assert_eq!(released(25, &[endless]), [(node_id, finishing)]);
+        assert_eq!(released(29, &[endless]), []);
+        assert_eq!(released(30, &[endless]), [(node_id, endless)]);
     }
 }

@@ -107,7 +107,7 @@ impl Dispatcher {
             () = watchdog::run(&term) => {}
             () = feeds.run(feed_watcher) => {}
             () = feeds.rotate_on_schedule(&*context.clock) => {}
-            () = gate::run(&term.gate, &feeds, &term.live) => {}
+            () = gate::run(&term.gate, &term.context.store, &feeds, &term.live) => {}
             () = cancel.cancelled() => {}
         }
         *self.0.term.lock() = None;

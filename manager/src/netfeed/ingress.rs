@@ -25,7 +25,7 @@ pub fn is_ingress_node(node: &Node) -> bool {
 
 pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
     let settings = state.cluster().map(|cluster| cluster.spec.proxy.clone()).unwrap_or_default();
-    is_ingress_node(node).then_some(NetProxy { id: node.id, settings })
+    is_ingress_node(node).then_some(NetProxy { id: node.id, settings, reports_draining: true })
 }
 
 pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {

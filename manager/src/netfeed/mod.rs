@@ -122,6 +122,11 @@ impl NetFeeds {
         }
     }
 
+    /// The tasks out of rotation that still have requests of some proxy; none while this manager does not lead.
+    pub(crate) fn draining(&self) -> BTreeSet<shoal_model::TaskId> {
+        self.term().map(|term| term.draining()).unwrap_or_default()
+    }
+
     /// Every node's report; `None` while this manager does not lead.
     pub fn nodes(&self, state: &State) -> Option<Vec<NodeNetworkView>> {
         self.term().map(|term| term.nodes(state))

@@ -78,6 +78,7 @@ impl Active {
                     Some(NetFeedRequest::Proxy(report)) => self.term.reported(self.node_id, self.id, report),
                     Some(NetFeedRequest::Suspects(peers)) => self.term.suspected(self.node_id, self.id, peers),
                     Some(NetFeedRequest::Surveyed(answer)) => self.term.surveyed(self.node_id, answer),
+                    Some(NetFeedRequest::Draining(tasks)) => self.term.drains(self.node_id, self.id, tasks),
                     Some(NetFeedRequest::Hello) => return Err(FeedError::Protocol),
                     None => return Ok(()),
                 },

@@ -4,7 +4,7 @@ use super::catalogue::{Catalogue, Differences, Topic, dirty};
 use super::inbox::Inbox;
 use super::rotation::Schedule;
 use super::traffic::{NodeTraffic, Traffic};
-use crate::claims::{proxy_report, survey_answer, suspects};
+use crate::claims::{draining, proxy_report, survey_answer, suspects};
 use crate::consensus::WallClock;
 use crate::store::{ChangeBatch, State, Store, WatchItem, Watcher};
 use parking_lot::{Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use shoal_model::control::NodeNetworkView;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::{NetChange, NetKey, NetRecord};
 use shoal_model::survey::{Survey, SurveyAnswer};
-use shoal_model::{NodeId, Version};
+use shoal_model::{NodeId, TaskId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,6 +85,8 @@ struct Feed {
     traffic: Option<NodeTraffic>,
     /// The peers that do not answer the node's probes.
     suspects: BTreeSet<NodeId>,
+    /// The tasks out of rotation that still have requests of the node's proxy.
+    draining: BTreeSet<TaskId>,
 }
 
 /// Updates queued for a node.
@@ -357,6 +359,7 @@ impl FeedTerm {
             announced: Version(0),
             traffic: None,
             suspects: BTreeSet::new(),
+            draining: BTreeSet::new(),
         };
         feed.complete(inner.handed_out);
         feed.wake.notify_one();
@@ -463,6 +466,28 @@ impl FeedTerm {
             let state = self.store.view();
             self.inbox.add_answer(node_id, answer.map(|answer| survey_answer(&state, answer)));
         }
+    }
+
+    /// Notes in which tasks the requests of a node's proxy have yet to end, if the node was told to run a proxy.
+    pub(super) fn drains(&self, node_id: NodeId, id: u64, tasks: BTreeSet<TaskId>) {
+        let mut tasks = draining(&self.store.view(), tasks);
+        let mut inner = self.lock();
+        if !inner.catalogue.has_proxy(node_id) {
+            tasks.clear();
+        }
+        if let Some(feed) = inner.feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
+            feed.draining = tasks;
+        }
+    }
+
+    /// The tasks out of rotation that still have requests of some proxy. Ask [`Self::confirmed`] first: the answer then
+    /// covers all tasks that have left rotation up to that version.
+    pub(crate) fn draining(&self) -> BTreeSet<TaskId> {
+        let state = self.store.view();
+        let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| !node.is_down());
+        let inner = self.lock();
+        let feeds = inner.feeds.iter().filter(|(id, feed)| !feed.draining.is_empty() && is_up(id));
+        feeds.flat_map(|(_, feed)| &feed.draining).copied().collect()
     }
 
     /// Notes whom a node suspects.

@@ -7,6 +7,7 @@
 //! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
+//! * `defaults` decides when a service takes on the defaults of a route, and at which ports its tasks must listen.
 //! * `deployment` has the steps of a stack's deployment, and their order.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
@@ -22,6 +23,7 @@
 pub mod allocator;
 pub(crate) mod canary;
 pub(crate) mod crashes;
+pub(crate) mod defaults;
 pub(crate) mod deployment;
 pub(crate) mod detours;
 pub(crate) mod expansion;

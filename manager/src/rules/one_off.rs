@@ -59,6 +59,7 @@ pub(crate) fn creation(
         node_id: request.node_id.or_else(|| node_of_data(state, &service, slot)),
         ports: Vec::new(),
         routed: false,
+        route_ports: Vec::new(),
         monitor_ns: None,
         of_job: false,
         one_off: Some(OneOff {

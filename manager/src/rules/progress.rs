@@ -1,7 +1,7 @@
 //! Whether a service has converged. Clients show this verdict, and deployments wait for it. Pure.
 
 use super::judge::Verdict;
-use super::orchestrator::plan_service;
+use super::orchestrator::{missed_port, plan_service};
 use super::task::in_rotation;
 use super::volumes::nested;
 use super::{IdSource, Moment};
@@ -49,7 +49,11 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         _ if wanted.len() as u64 == desired && wanted.iter().all(has_arrived) => {
             final_phase(state, service, &wanted, now)
         }
-        _ => Phase::Converging,
+        // Outside of an update there is nothing to roll back to. The task runs on, but nobody should wait for it.
+        _ => {
+            let missed = wanted.iter().find_map(|task| missed_port(state, service, task, now));
+            missed.map_or(Phase::Converging, Phase::Failed)
+        }
     };
     let phase = canary_failure(state, service, now).map_or(phase, Phase::Failed);
     let rolled_back = update.filter(|update| update.state == UpdateState::RollbackCompleted);

@@ -1,7 +1,7 @@
 //! The changes of a service: what creating, updating, rolling back and removing it write, and when they are refused.
 
 use super::volumes::{protection, writers};
-use super::{Failure, allocator, canary, expansion, validate};
+use super::{Failure, allocator, canary, defaults, expansion, validate};
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{Object, StoreAction};
@@ -11,7 +11,7 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::schedule::Runs;
 use shoal_model::service::UpdateStatus;
-use shoal_model::{Meta, Service, ServiceId, ServiceSpec, Timestamp};
+use shoal_model::{Meta, Service, ServiceId, ServiceSpec, Timestamp, level};
 use std::sync::Arc;
 
 pub(crate) fn written(service: Service) -> StoreAction {
@@ -36,7 +36,8 @@ pub(crate) fn update(
     let ends =
         canary::ended_by(state, stored, &spec, rollback, replaces_tasks(&stored.spec, &spec))?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
-    let mut service = changed(stored, spec, now);
+    let defaults = defaults::after_change(state, stored, &spec, rollback);
+    let mut service = Service { defaults, ..changed(stored, spec, now) };
     if rollback {
         mark_rollback(&mut service);
     } else if is_forced && service.spec.schedule.is_some() {
@@ -60,7 +61,9 @@ pub(crate) fn try_out(
 ) -> Result<Vec<StoreAction>, Failure> {
     check_update(state, stored, &spec)?;
     let status = canary::status(state, stored, &spec, percent, now)?;
-    let mut service = Service { update_status: Some(status), ..changed(stored, spec, now) };
+    let defaults = defaults::of_deployment(state, &spec);
+    let mut service =
+        Service { update_status: Some(status), defaults, ..changed(stored, spec, now) };
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(written(service));
     Ok(actions)
@@ -158,6 +161,7 @@ pub(crate) fn creation(
     let mut service = Service {
         id,
         meta: Meta::default(),
+        defaults: defaults::of_deployment(state, &spec),
         spec,
         previous_spec: None,
         vips: Vec::new(),
@@ -186,6 +190,10 @@ pub(crate) fn pinned(
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
         spec.keep_autoscaled_replicas(before);
+        // The store would drop these marks, and the same spec would then look new each time.
+        if state.feature_level() < level::V0_2 {
+            (spec.update, spec.rollback) = (spec.update.unstated(), spec.rollback.unstated());
+        }
         // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {

@@ -36,6 +36,9 @@ pub struct ServicePlan {
     /// How the routes of Traefik's labels change. The first plan also has those of services without a plan.
     #[serde(default, with = "Added::<9, 143>")]
     pub label_routes: Vec<LabelRouteChange>,
+    /// How the service is updated after the change, if it has a route.
+    #[serde(default, with = "Added::<9, 226>")]
+    pub rules: Option<crate::route_defaults::Rules>,
 }
 
 /// A route of Traefik's labels that appears, changes or goes.

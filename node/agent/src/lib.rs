@@ -12,6 +12,7 @@
 //!   which are pure. It carries the action out through [`runtime::TaskRuntime`].
 //! * `probes` decides when a container is probed and what the results mean, and `checks` runs one probe. See
 //!   docs/reference/probes.md. If a replacement task has no probe, `listening` waits until it opens a port.
+//!   `route_ports` keeps a task out of rotation until the ports of its routes take connections.
 //! * `netfeed` receives the node's network state, and passes it to the overlay through [`network`].
 //! * [`images`] gets the images of tasks from other nodes, and serves this node's images on the thread of the bulk
 //!   port.
@@ -52,6 +53,7 @@ mod presence;
 mod probes;
 pub mod repair;
 mod reports;
+mod route_ports;
 mod runs;
 pub mod runtime;
 mod saved_network;

@@ -11,11 +11,11 @@ use crate::saved_network::SavedNetwork;
 use crate::session::until;
 use futures_util::future::BoxFuture;
 use shoal_backoff::Backoff;
-use shoal_model::Version;
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
 use shoal_model::survey::SurveyAnswer;
+use shoal_model::{TaskId, Version};
 use shoal_transport::feed::{Feed, follow_leader};
 use shoal_transport::{Connector, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
@@ -41,9 +41,12 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// For this long after its start, an agent without a lease is assumed to be still finding its managers.
 const FIRST_LEASE_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a task that is to stop may finish the requests of this node's proxy before it gets its signal. Two of these
-/// in a row are shorter than a lease, which is as long as the leader waits.
+/// How long an acknowledgement waits for open requests whose tasks the leader can't be told, because it or the proxy is of
+/// 0.1.0.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
+
+/// The time between two questions to the proxy, while tasks that are out of rotation have requests.
+const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 
 /// Why a feed ended.
 #[derive(Debug, thiserror::Error)]
@@ -180,6 +183,7 @@ impl Feed for FeedLoop {
             surveying: None,
             undrained: None,
             draining: None,
+            told: BTreeSet::new(),
             failures: 0,
             retry_at: None,
         };
@@ -210,10 +214,7 @@ impl Feed for FeedLoop {
                     feed.take(message).await?;
                 }
                 applied = finished(&mut feed.applying) => feed.finished(applied),
-                version = finished(&mut feed.draining) => {
-                    feed.draining = None;
-                    feed.send(&NetFeedRequest::Applied { version }).await?;
-                }
+                drain = finished(&mut feed.draining) => feed.acknowledge(drain).await?,
                 () = until(feed.retry_at) => feed.retry_at = None,
             }
         }
@@ -239,6 +240,31 @@ async fn finished<T>(work: &mut Option<BoxFuture<'_, T>>) -> T {
     }
 }
 
+/// The result of a question to the proxy.
+struct Drain {
+    /// The version that may be acknowledged now, if there is a new one.
+    version: Option<Version>,
+    /// The tasks out of rotation that still have requests.
+    tasks: BTreeSet<TaskId>,
+}
+
+/// Asks the proxy for the tasks that still have requests. Unless the leader `takes_tasks` and the proxy names them, this
+/// waits for the end of those requests instead.
+async fn draining_tasks(sink: &dyn NetworkSink, takes_tasks: bool) -> BTreeSet<TaskId> {
+    let known = async {
+        loop {
+            match sink.draining().await {
+                Some(tasks) if takes_tasks || tasks.is_empty() => return tasks,
+                Some(_) | None => tokio::time::sleep(DRAIN_PERIOD).await,
+            }
+        }
+    };
+    tokio::time::timeout(DRAIN_MAX, known).await.unwrap_or_else(|_| {
+        debug!("requests are still open in tasks that are out of rotation");
+        BTreeSet::new()
+    })
+}
+
 /// One open feed.
 struct OpenFeed<'a> {
     sender: RpcSender,
@@ -256,7 +282,9 @@ struct OpenFeed<'a> {
     /// A version that is in force, and waits for its turn in `draining`.
     undrained: Option<Version>,
     /// Yields a version once it may be acknowledged to the leader. Later states are applied in the meantime.
-    draining: Option<BoxFuture<'a, Version>>,
+    draining: Option<BoxFuture<'a, Drain>>,
+    /// The tasks with open requests that the leader was told last.
+    told: BTreeSet<TaskId>,
     failures: u32,
     retry_at: Option<Instant>,
 }
@@ -331,15 +359,34 @@ impl OpenFeed<'_> {
         }));
     }
 
+    /// Asks the proxy about its requests after each new version, and again for as long as it has named a task.
     fn drain(&mut self) {
-        let Some(version) = self.undrained.take_if(|_| self.draining.is_none()) else { return };
+        if self.draining.is_some() || (self.undrained.is_none() && self.told.is_empty()) {
+            return;
+        }
+        let version = self.undrained.take();
         let sink = self.sink;
+        let proxy = self.state.as_ref().and_then(|state| state.proxy.own.as_ref());
+        let takes_tasks = proxy.is_some_and(|proxy| proxy.reports_draining);
         self.draining = Some(Box::pin(async move {
-            if tokio::time::timeout(DRAIN_MAX, sink.drained()).await.is_err() {
-                debug!(%version, "requests are still open in tasks that are out of rotation");
+            if version.is_none() {
+                tokio::time::sleep(DRAIN_PERIOD).await;
             }
-            version
+            Drain { version, tasks: draining_tasks(sink, takes_tasks).await }
         }));
+    }
+
+    /// The tasks go first. Otherwise the leader would take them for idle.
+    async fn acknowledge(&mut self, Drain { version, tasks }: Drain) -> Result<(), FeedError> {
+        self.draining = None;
+        if tasks != self.told {
+            self.send(&NetFeedRequest::Draining(tasks.clone())).await?;
+            self.told = tasks;
+        }
+        match version {
+            Some(version) => self.send(&NetFeedRequest::Applied { version }).await,
+            None => Ok(()),
+        }
     }
 
     fn finished(&mut self, applied: Result<Version, SinkError>) {

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::NetState;
 use shoal_model::survey::{Survey, SurveyAnswer};
-use shoal_model::{NodeId, Version};
+use shoal_model::{NodeId, TaskId, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -29,8 +29,11 @@ pub trait NetworkSink: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Waits until the proxy has no request left in a task that is out of rotation.
-    async fn drained(&self) {}
+    /// The tasks that are out of rotation, and still have requests of the proxy. `None`: there may be some, but the proxy
+    /// does not name them.
+    async fn draining(&self) -> Option<BTreeSet<TaskId>> {
+        Some(BTreeSet::new())
+    }
 
     /// The state of the node's proxy; `None` if it runs none.
     async fn proxy_report(&self) -> Option<ProxyReport> {

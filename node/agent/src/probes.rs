@@ -1,6 +1,7 @@
 //! Probes one container for as long as it runs, and says whether it is ready and whether it is dead.
 
-use crate::runtime::{Finding, TaskRuntime};
+use crate::route_ports::{self, RoutePorts};
+use crate::runtime::{Finding, Health, TaskRuntime};
 use shoal_model::probe::{Check, ProbeKind, Schedule};
 use shoal_model::{ContainerId, TaskSpec};
 use shoal_spawn::AbortOnDropHandle;
@@ -22,6 +23,26 @@ pub(crate) struct Conclusion {
     pub(crate) unready: Option<String>,
     /// Why the liveness probe has declared the container dead.
     pub(crate) dead: Option<String>,
+    /// Why the ports of its routes keep the task out of rotation. Empty before the first attempt.
+    pub(crate) closed_port: Option<String>,
+}
+
+impl Conclusion {
+    /// Why the readiness probe keeps the task out of rotation, or the health check if it has no such probe. The reason is
+    /// empty before the first result.
+    pub(crate) fn why_unready(
+        &self,
+        spec: &TaskSpec,
+        health: Health,
+        was_ready: bool,
+    ) -> Option<String> {
+        match health {
+            _ if spec.readiness.is_some() => self.unready.clone(),
+            Health::Starting if !was_ready => Some(String::new()),
+            Health::Unhealthy => Some("unhealthy".to_owned()),
+            Health::Unchecked | Health::Starting | Health::Healthy => None,
+        }
+    }
 }
 
 /// The probes of one container. They end when this is dropped.
@@ -37,9 +58,12 @@ impl Probes {
         spec: &TaskSpec,
         id: ContainerId,
         was_ready: bool,
+        ports: RoutePorts,
     ) -> Self {
         let unready = (spec.readiness.is_some() && !was_ready).then(String::new);
-        let (sender, conclusion) = watch::channel(Conclusion { unready, dead: None });
+        let awaits_ports = !was_ready && !(ports.current)().is_empty();
+        let closed_port = awaits_ports.then(String::new);
+        let (sender, conclusion) = watch::channel(Conclusion { unready, dead: None, closed_port });
         let loops = spec.probes().filter_map(|(kind, probe)| {
             // The managers have rejected any check that does not parse.
             let check = Check::parse(&probe.check)?;
@@ -55,7 +79,19 @@ impl Probes {
                 }
             })))
         });
-        Self { conclusion, _loops: loops.collect() }
+        let opening = awaits_ports.then(|| {
+            let runtime = Arc::clone(runtime);
+            let sender = sender.clone();
+            let conclude = move |reason: Option<String>| {
+                sender.send_if_modified(|known| {
+                    std::mem::replace(&mut known.closed_port, reason.clone()) != reason
+                });
+            };
+            AbortOnDropHandle::new(shoal_spawn::spawn(route_ports::wait(
+                runtime, id, ports, conclude,
+            )))
+        });
+        Self { conclusion, _loops: loops.chain(opening).collect() }
     }
 
     pub(crate) fn conclusion(&self) -> Conclusion {
@@ -147,7 +183,7 @@ mod tests {
         let probe = Probe { retries: 2, start_period_ms, ..Probe::default() };
         let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
         let unready = (kind == ProbeKind::Readiness && !was_ready).then(String::new);
-        let mut conclusion = Conclusion { unready, dead: None };
+        let mut conclusion = Conclusion { unready, ..Conclusion::default() };
         let seen = findings.chars().zip(0..).map(|(letter, second)| {
             let finding = match letter {
                 '+' => Finding::Passed,

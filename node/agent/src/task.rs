@@ -5,6 +5,7 @@ use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
 use crate::repair::{End, GOOD_RUN, History, Verdict};
 use crate::reports::Reports;
+use crate::route_ports::RoutePorts;
 use crate::runs::{cause, describe, served_since};
 use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
@@ -466,7 +467,8 @@ impl Driver {
         }
         let running = self.shared.runtime.start(id).await?;
         drop(permit);
-        let is_unchecked = running.health == Health::Unchecked && task.spec.readiness.is_none();
+        let is_probed = task.spec.readiness.is_some() || !task.route_ports.is_empty();
+        let is_unchecked = running.health == Health::Unchecked && !is_probed;
         if is_unchecked && task.needs_network() && self.has_clients(task) {
             // Other nodes learn of a task faster than most programs open their port.
             let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
@@ -474,11 +476,8 @@ impl Driver {
         }
         self.status.err.clear();
         self.hold_running(id, running, Some(Instant::now()));
-        if self.status.state < TaskState::Running {
-            self.report(TaskState::Running, "started", None);
-        } else {
-            self.report(TaskState::Running, "restarted", None);
-        }
+        let is_first = self.status.state < TaskState::Running;
+        self.report(TaskState::Running, if is_first { "started" } else { "restarted" }, None);
         Ok(())
     }
 
@@ -493,26 +492,25 @@ impl Driver {
         // A new daemon has no probe results yet, so the task stays in rotation until a probe fails.
         let was_ready = self.status.ready
             && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
-        let spec = Arc::clone(&self.assignment.borrow().task.spec);
-        self.probes = Some(Probes::start(&self.shared.runtime, &spec, id, was_ready));
+        let task = Arc::clone(&self.assignment.borrow().task);
+        let assignment = self.assignment.clone();
+        let current = Box::new(move || assignment.borrow().task.route_ports.clone());
+        let ports = RoutePorts { current, needs_all: self.is_monitored(&task) };
+        self.probes = Some(Probes::start(&self.shared.runtime, &task.spec, id, was_ready, ports));
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
         self.status.nested_volumes.clone_from(&running.nested_volumes);
-        self.judge_readiness(&spec, running.health, was_ready);
+        self.judge_readiness(&task.spec, running.health, was_ready);
         let state = HeldState::Running { running, since };
         self.held = Some(Held { id, state });
     }
 
-    /// Sets the task's readiness from its readiness probe, or from its health check if it has no such probe.
+    /// Sets the task's readiness from its readiness probe or its health check, and from the ports of its routes.
     fn judge_readiness(&mut self, spec: &TaskSpec, health: Health, was_ready: bool) {
-        let unready = match health {
-            _ if spec.readiness.is_some() => {
-                self.probes.as_ref().and_then(|probes| probes.conclusion().unready)
-            }
-            Health::Starting if !was_ready => Some(String::new()),
-            Health::Unhealthy => Some("unhealthy".to_owned()),
-            Health::Unchecked | Health::Starting | Health::Healthy => None,
-        };
+        let conclusion = self.probes.as_ref().map(Probes::conclusion).unwrap_or_default();
+        let unready = conclusion.why_unready(spec, health, was_ready);
+        self.status.awaits_port = unready.is_none() && conclusion.closed_port.is_some();
+        let unready = unready.or(conclusion.closed_port);
         self.status.ready = unready.is_none();
         match unready {
             Some(reason) if reason.is_empty() => {}
@@ -528,6 +526,7 @@ impl Driver {
     }
 
     fn forget_unreadiness(&mut self) {
+        self.status.awaits_port = false;
         if self.unready.take().is_some() {
             self.status.err.clear();
         }

@@ -24,6 +24,8 @@ pub(crate) const SURVEY: u8 = 6;
 pub(crate) const DRAIN: u8 = 3;
 /// Reply with one byte: 1 if a request is still in a task that a state has removed, and otherwise 0.
 pub(crate) const BUSY: u8 = 4;
+/// Reply with the encoded set of those tasks. A proxy of 0.1.0 does not know this request.
+pub(crate) const DRAINING_TASKS: u8 = 5;
 pub(crate) const DONE: u8 = 128;
 /// The body is a sentence.
 pub(crate) const FAILED: u8 = 129;
@@ -98,8 +100,8 @@ mod tests {
         Frame::failed("no").write(&mut bytes).await.unwrap();
         assert_eq!(bytes, [2, 0, 0, 0, 129, b'n', b'o']);
         assert_eq!(
-            [STATE, COUNTERS, DRAIN, BUSY, DONE, PORT_TAKEN, OUTDATED],
-            [1, 2, 3, 4, 128, 130, 131]
+            [STATE, COUNTERS, DRAIN, BUSY, DRAINING_TASKS, DONE, PORT_TAKEN, OUTDATED],
+            [1, 2, 3, 4, 5, 128, 130, 131]
         );
         assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
         assert!(Frame::read(&mut &bytes[..], 1).await.is_err());

@@ -1,17 +1,18 @@
 //! The daemon's side: starts a keeper while there are routes, and sends it each state.
 
 use crate::frame::{
-    BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, OUTDATED, PORT_TAKEN, REPLY_BYTES_MAX, ROOT, SOCKET,
-    STATE, SURVEY,
+    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, LOG, OUTDATED, PORT_TAKEN, REPLY_BYTES_MAX,
+    ROOT, SOCKET, STATE, SURVEY,
 };
 use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
 use crate::{log_file, ports};
 use futures_util::future::BoxFuture;
 use shoal_backoff::Backoff;
-use shoal_model::codec;
 use shoal_model::ingress::{IngressState, ProxyCounters};
 use shoal_model::survey::{Survey, SurveyAnswer};
+use shoal_model::{TaskId, codec};
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -31,8 +32,6 @@ const QUEUE_MAX: usize = 16;
 const CALL_TIMEOUT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 /// The pause before a state that failed is sent again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-
-const BUSY_PERIOD: Duration = Duration::from_millis(20);
 
 /// Names the container or service that has published a TCP port on this machine.
 pub type PortHolder = Box<dyn Fn(u16) -> BoxFuture<'static, Option<String>> + Send + Sync>;
@@ -76,7 +75,7 @@ enum Call {
     Apply(Arc<IngressState>, oneshot::Sender<Result<(), ProxyError>>),
     Survey(Survey, oneshot::Sender<Option<SurveyAnswer>>),
     Counters(oneshot::Sender<Option<ProxyCounters>>),
-    IsBusy(oneshot::Sender<bool>),
+    Draining(oneshot::Sender<Option<BTreeSet<TaskId>>>),
 }
 
 impl ProxyHandle {
@@ -102,12 +101,10 @@ impl ProxyHandle {
         }
     }
 
-    /// Returns when no request is left in a task that [`Self::apply`] has removed. A request counts for at most 30 s, and
-    /// a web socket does not count. More states can be applied meanwhile.
-    pub async fn drained(&self) {
-        while self.call(Call::IsBusy).await == Some(true) {
-            tokio::time::sleep(BUSY_PERIOD).await;
-        }
+    /// The tasks that [`Self::apply`] has removed, and that still have a request. Web sockets and event streams don't
+    /// count. `None`: there may be such tasks, but the proxy does not name them.
+    pub async fn draining(&self) -> Option<BTreeSet<TaskId>> {
+        self.call(Call::Draining).await.unwrap_or(Some(BTreeSet::new()))
     }
 
     /// Ends the proxy, if there is one. Requests that have begun get some time to finish.
@@ -162,7 +159,7 @@ impl Link {
                     }
                     Some(Call::Survey(survey, reply)) => drop(reply.send(self.survey(&survey).await)),
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
-                    Some(Call::IsBusy(reply)) => reply.send(self.is_busy().await).unwrap_or_default(),
+                    Some(Call::Draining(reply)) => drop(reply.send(self.draining().await)),
                     None => return,
                 },
                 () = closed(self.keeper.as_mut()) => {
@@ -227,10 +224,16 @@ impl Link {
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(answer, _)| answer)
     }
 
-    /// A keeper that does not answer may have a busy proxy.
-    async fn is_busy(&mut self) -> bool {
-        self.connect().await != Ok(false)
-            && !self.ask(&Frame::empty(BUSY)).await.is_ok_and(|body| body == [0])
+    /// Only the current proxy is asked for its tasks. A proxy of 0.1.0, and one that finishes its connections after an
+    /// upgrade, say no more than that they are busy. A keeper that does not answer may have a busy proxy.
+    async fn draining(&mut self) -> Option<BTreeSet<TaskId>> {
+        if self.connect().await == Ok(false) || self.ask(&Frame::empty(BUSY)).await.ok()? == [0] {
+            return Some(BTreeSet::new());
+        }
+        let body = self.ask(&Frame::empty(DRAINING_TASKS)).await.ok()?;
+        let (tasks, _): (BTreeSet<TaskId>, _) =
+            codec::decode_within(REPLY_BYTES_MAX, &body).ok()?;
+        (!tasks.is_empty()).then_some(tasks)
     }
 
     async fn counters(&mut self) -> Option<ProxyCounters> {

@@ -1,7 +1,9 @@
 //! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the keeper sends.
 
 use crate::confine::{close_inherited, confine, set_apart};
-use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, STATE, STOP_TIMEOUT, SURVEY};
+use crate::frame::{
+    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, STATE, STOP_TIMEOUT, SURVEY,
+};
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
 use shoal_model::ingress::IngressState;
@@ -10,8 +12,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::net::TcpListener;
 use std::num::NonZero;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, RawFd};
-use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::sync::mpsc;
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -21,8 +22,6 @@ use tokio::time::timeout;
 const THREADS_MAX: usize = 16;
 /// More lines of the access log are dropped while the disk is slow.
 const LOG_LINES_MAX: usize = 4096;
-/// After this time, a request in a removed task no longer makes the proxy [`BUSY`].
-const REMOVED_TASK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the proxy until it has been told to drain and the last connection has ended.
 ///
@@ -55,7 +54,6 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
         listeners: listeners.into_iter().zip([Scheme::Http, Scheme::Https]).collect(),
         is_accepting: false,
         problems: Vec::new(),
-        removals: Arc::new(()),
         is_drained: watch::Sender::new(false),
     };
     // This thread serves no request, so a large state delays none.
@@ -98,8 +96,6 @@ struct Control {
     listeners: Vec<(TcpListener, Scheme)>,
     is_accepting: bool,
     problems: Vec<String>,
-    /// Each state that has removed a task holds a clone, until the requests in that task have ended.
-    removals: Arc<()>,
     is_drained: watch::Sender<bool>,
 }
 
@@ -131,7 +127,10 @@ impl Control {
         match request.kind {
             STATE => self.apply(&codec::decode(&request.body).map_err(io::Error::other)?)?,
             COUNTERS => body = codec::encode(&self.proxy.counters()).map_err(io::Error::other)?,
-            BUSY => body.push((Arc::strong_count(&self.removals) > 1).into()),
+            BUSY => body.push((!self.proxy.draining().is_empty()).into()),
+            DRAINING_TASKS => {
+                body = codec::encode(&self.proxy.draining()).map_err(io::Error::other)?
+            }
             SURVEY => {
                 let survey = codec::decode(&request.body).map_err(io::Error::other)?;
                 body = codec::encode(&self.proxy.survey(&survey)).map_err(io::Error::other)?;
@@ -154,13 +153,10 @@ impl Control {
 
     fn apply(&mut self, state: &IngressState) -> io::Result<()> {
         let applied = self.proxy.apply(state);
-        let removal = self.removals.clone();
         for problem in applied.problems.iter().filter(|problem| !self.problems.contains(problem)) {
             tracing::warn!(problem, "a part of the routes can't be used");
         }
         self.problems = applied.problems;
-        let drained = timeout(REMOVED_TASK_TIMEOUT, applied.drained);
-        shoal_spawn::spawn(async move { drop((drained.await, removal)) });
         for (listener, scheme) in self.listeners.drain(..) {
             self.proxy.serve(tokio::net::TcpListener::from_std(listener)?, scheme);
             self.is_accepting = true;

@@ -58,8 +58,10 @@ pub use limits::Limits;
 use limits::Places;
 use parking_lot::Mutex;
 use shared::Shared;
+use shoal_model::TaskId;
 use shoal_model::ingress::{IngressState, ProxyCounters};
 use shoal_model::survey::{Survey, SurveyAnswer};
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -79,9 +81,6 @@ pub enum Scheme {
 pub struct Applied {
     /// Sentences about parts of the state that can't be used. The rest is in force.
     pub problems: Vec<String>,
-    /// Ends when no request is left in a task that has been removed. A stream may never end, so the caller bounds the
-    /// wait. Web sockets are not waited for.
-    pub drained: Wait,
 }
 
 /// A reverse proxy. Clones are the same proxy.
@@ -89,8 +88,8 @@ pub struct Applied {
 pub struct Proxy {
     shared: Arc<Shared>,
     certificates: Arc<tls::Certificates>,
-    /// Keeps two calls of `apply` apart.
-    applying: Arc<Mutex<()>>,
+    /// The tasks that states have removed, while they may have requests. The lock also keeps two calls of `apply` apart.
+    removed: Arc<Mutex<Vec<Arc<task::Task>>>>,
     surveys: Arc<Mutex<survey::Surveys>>,
 }
 
@@ -109,26 +108,30 @@ impl Proxy {
         Self {
             shared: Arc::new(shared),
             certificates: Arc::default(),
-            applying: Arc::default(),
+            removed: Arc::default(),
             surveys: Arc::default(),
         }
     }
 
     /// Every request that begins after this call follows `state`.
     pub fn apply(&self, state: &IngressState) -> Applied {
-        let (_applying, mut problems) = (self.applying.lock(), Vec::new());
+        let mut all_removed = self.removed.lock();
+        let mut problems = Vec::new();
         self.certificates.update(&state.certificates, &mut problems);
         let old = self.shared.table();
-        let (table, mut removed) = old.next(state, &mut problems);
+        let (table, removed) = old.next(state, &mut problems);
         let table = Arc::new(table);
         *self.shared.table.write() = Arc::clone(&table);
-        removed.extend(old.retire(&table));
-        let drained = Box::pin(async move {
-            for task in removed {
-                task.drained().await;
-            }
-        });
-        Applied { problems, drained }
+        all_removed.extend(removed.into_iter().chain(old.retire(&table)));
+        all_removed.retain(|task| task.is_awaited());
+        Applied { problems }
+    }
+
+    /// The tasks that a state has removed, and that still have a request. Web sockets and event streams don't count.
+    pub fn draining(&self) -> BTreeSet<TaskId> {
+        let mut removed = self.removed.lock();
+        removed.retain(|task| task.is_awaited());
+        removed.iter().map(|task| task.id).collect()
     }
 
     /// Serves `listener` on the current runtime, until [`Self::stop`]. The listener is then closed and not shut down, so

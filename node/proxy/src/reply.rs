@@ -7,7 +7,7 @@ use crate::limits::Place;
 use crate::task::Lease;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Response, StatusCode, Version};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -52,14 +52,26 @@ pub(crate) fn own(status: StatusCode) -> Response<Content> {
 /// A backend's response, to be framed anew.
 pub(crate) fn relayed(
     mut response: Response<Incoming>,
-    lease: Lease,
+    mut lease: Lease,
 ) -> Result<Response<Content>, StatusCode> {
     if response.status().is_informational() || !headers::is_plainly_framed(response.headers()) {
         return Err(StatusCode::BAD_GATEWAY);
     }
+    if is_endless(response.headers()) {
+        lease.stop_awaiting();
+    }
     headers::strip_hop_by_hop(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
     Ok(response.map(|body| Content::Relayed(body, lease)))
+}
+
+/// Whether the response is a stream of events or of pictures. It never ends by itself, and its client asks again.
+fn is_endless(headers: &HeaderMap) -> bool {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = value.and_then(|value| value.split(';').next()).unwrap_or_default().trim();
+    ["text/event-stream", "multipart/x-mixed-replace"]
+        .iter()
+        .any(|endless| media_type.eq_ignore_ascii_case(endless))
 }
 
 impl Body for Reply {

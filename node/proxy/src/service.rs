@@ -167,10 +167,8 @@ mod tests {
         let lease = service.choose(80, None, &[]).unwrap();
         let removed = service.update(&backends(&[1]));
         assert_eq!(shares(&service, None), [0, 100, 0]);
-        let mut drained = std::pin::pin!(removed[0].drained());
-        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        assert!(drained.as_mut().poll(&mut context).is_pending());
+        assert!(removed[0].is_awaited());
         drop(lease);
-        assert!(drained.as_mut().poll(&mut context).is_ready());
+        assert!(!removed[0].is_awaited());
     }
 }

@@ -10,7 +10,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Node closes an idle connection after 5 s.
@@ -26,10 +25,11 @@ pub(crate) struct Task {
     pub(crate) token: String,
     pub(crate) meter: MeterSlot,
     active: AtomicU64,
+    /// The active requests that will end by themselves, so that a stop of the task waits for them.
+    awaited: AtomicU64,
     requests: AtomicU64,
     errors: AtomicU64,
     is_removed: AtomicBool,
-    finished: Notify,
     pool: Mutex<Pool>,
 }
 
@@ -52,10 +52,10 @@ impl Task {
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
             meter: MeterSlot::default(),
             active: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             is_removed: AtomicBool::new(false),
-            finished: Notify::new(),
             pool: Mutex::default(),
         })
     }
@@ -100,20 +100,15 @@ impl Task {
         self.is_removed.load(SeqCst)
     }
 
-    /// Waits until a removed task has no request left.
-    pub(crate) async fn drained(&self) {
-        loop {
-            let finished = self.finished.notified();
-            if self.active() == 0 {
-                return;
-            }
-            finished.await;
-        }
+    /// Whether the task has a request that will end by itself.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.awaited.load(SeqCst) > 0
     }
 
     pub(crate) fn lease(self: &Arc<Self>) -> Lease {
         self.active.fetch_add(1, SeqCst);
-        Lease { task: Arc::clone(self), link: None, is_spoiled: false }
+        self.awaited.fetch_add(1, SeqCst);
+        Lease { task: Arc::clone(self), link: None, is_spoiled: false, is_awaited: true }
     }
 
     /// Closes connections that have idled. It runs only while the task is in use.
@@ -136,9 +131,17 @@ pub(crate) struct Lease {
     pub(crate) link: Option<Link>,
     /// The connection is reset in any case.
     pub(crate) is_spoiled: bool,
+    is_awaited: bool,
 }
 
 impl Lease {
+    /// From now on a stop of the task does not wait for this request.
+    pub(crate) fn stop_awaiting(&mut self) {
+        if std::mem::take(&mut self.is_awaited) {
+            self.task.awaited.fetch_sub(1, SeqCst);
+        }
+    }
+
     pub(crate) fn idle_link(&self, kind: Kind, is_repeatable: bool) -> Option<Link> {
         let oldest = if is_repeatable { IDLE } else { IDLE_FOR_UNREPEATABLE };
         loop {
@@ -174,8 +177,7 @@ impl Drop for Lease {
                 pool.idle.push((Instant::now(), link));
             }
         }
-        if task.active.fetch_sub(1, SeqCst) == 1 && task.is_removed.load(SeqCst) {
-            task.finished.notify_waiters();
-        }
+        task.active.fetch_sub(1, SeqCst);
+        self.stop_awaiting();
     }
 }

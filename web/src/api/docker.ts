@@ -51,7 +51,7 @@ export interface ServiceSpec {
     ReplicatedJob?: object;
     GlobalJob?: object;
   };
-  UpdateConfig?: { Parallelism: number; FailureAction: string; Order: string };
+  UpdateConfig?: { Parallelism: number; FailureAction?: string; Order?: string };
 }
 
 export interface AutomationNote {
@@ -77,6 +77,8 @@ export interface Service extends Stored<ServiceSpec> {
   Shoal?: {
     Scaling?: AutomationNote;
     Following?: AutomationNote;
+    /** Only for a service with a route. */
+    UpdateRules?: { Order: string; FailureAction: string };
     Rebalance?: { Requested?: boolean; Moving?: boolean; Failure?: string };
   };
 }

@@ -57,6 +57,10 @@ export function TaskSettings({ spec }: { spec: TaskSpec }) {
 /** The watch has Shoal's own settings as labels, so each of them gets a row here by itself. */
 export function ServiceSettings({ service }: { service: Service }) {
   const { Labels, Mode, UpdateConfig: update, TaskTemplate } = service.Spec;
+  const { Order = "stop-first", FailureAction = "pause" } = {
+    ...update,
+    ...service.Shoal?.UpdateRules,
+  };
   const labels = Object.entries(Labels);
   const own = labels.filter(([key]) => key.startsWith("shoal."));
   const title = (key: string) => sentence(key.slice("shoal.".length).replace(/[.-]/g, " "));
@@ -70,7 +74,7 @@ export function ServiceSettings({ service }: { service: Service }) {
             Ports: ports(service).map(code),
             Updates:
               update &&
-              `${update.Parallelism || "all"} at a time, ${update.Order}, ${update.FailureAction} on failure`,
+              `${update.Parallelism || "all"} at a time, ${Order}, ${FailureAction} on failure`,
             ...Object.fromEntries(own.map(([key, value]) => [title(key), code(value)])),
             Labels: labelLines(Object.fromEntries(labels.filter((it) => !own.includes(it)))),
           }}

@@ -232,16 +232,19 @@ pub(crate) struct SpecFlags {
     /// Delay between updates
     #[arg(long)]
     pub(crate) update_delay: Option<String>,
-    /// Time each updated task must run before the update goes on (default 2s)
+    /// Time each updated task must run before the update goes on (default 2s, or 5s with a route
+    /// and no data)
     #[arg(long)]
     pub(crate) update_monitor: Option<String>,
-    /// Action on update failure: pause, continue, rollback
+    /// Action on update failure: pause, continue, rollback (default pause, or rollback with a route
+    /// and no data)
     #[arg(long, value_parser = ["pause", "continue", "rollback"], hide_possible_values = true)]
     pub(crate) update_failure_action: Option<String>,
     /// Fraction of tasks allowed to fail during an update
     #[arg(long)]
     pub(crate) update_max_failure_ratio: Option<f64>,
-    /// Update order: stop-first or start-first
+    /// Update order: stop-first or start-first (default stop-first, or start-first with a route and
+    /// no data)
     #[arg(long, value_parser = ["stop-first", "start-first"], hide_possible_values = true)]
     pub(crate) update_order: Option<String>,
     /// Tasks rolled back at a time (0 for all). Without any --rollback-* flag, --update-* applies

@@ -5,6 +5,7 @@ use crate::json::{number, shown};
 use crate::local_time;
 use serde_json::Value;
 use shoal_model::error::escaped;
+use shoal_wire::docker::service::UpdateRules;
 use shoal_wire::v1::plan::{Action, Change, PlannedTask, ServicePlan, TaskStep};
 use shoal_wire::v1::word;
 use std::time::Duration;
@@ -31,9 +32,28 @@ pub(crate) fn service(plan: &ServicePlan) -> String {
         }
     }
     lines.extend(reasons);
+    if plan.action != Action::None {
+        lines.extend(plan.update_rules.iter().flat_map(update_rules));
+    }
     lines.extend(notes(plan));
     let lines = lines.iter().map(|line| format!("  {}\n", escaped(line)));
     format!("service {}: {action}\n{}", plan.name, lines.collect::<String>())
+}
+
+/// How a service with a route is updated, in two or three lines.
+pub(crate) fn update_rules(rules: &UpdateRules) -> Vec<String> {
+    let mut lines = vec![format!("order: {}; on failure: {}", rules.order, rules.failure_action)];
+    if rules.awaits_ports {
+        lines.push("a task is ready only once the ports of its routes take connections".to_owned());
+    }
+    let usual = Duration::from_millis(rules.drain_timeout_ms);
+    let alone = Duration::from_millis(rules.drain_timeout_alone_ms);
+    lines.push(if usual == alone {
+        format!("drain timeout: {usual:?}")
+    } else {
+        format!("drain timeout: {usual:?}, or {alone:?} while no other task serves")
+    });
+    lines
 }
 
 /// `~ Image: nginx:1 → nginx:2`

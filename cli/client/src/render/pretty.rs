@@ -154,6 +154,8 @@ pub(crate) fn service(service: &Service, now: Timestamp) -> String {
     });
     sheet.section("Ports:", ports.collect());
     sheet.section("Routes:", spec.shoal.routes.iter().map(|route| format!(" {route}")).collect());
+    let rules = service.shoal.update_rules.iter().flat_map(super::plan::update_rules);
+    sheet.section("Updates:", rules.map(|line| format!(" {line}")).collect());
     if let Some(check) = &task.container_spec.healthcheck {
         sheet.line(" Healthcheck:\n  Interval = ", &go_duration(check.interval));
         sheet.line("  Retries = ", &check.retries.to_string());
@@ -171,10 +173,10 @@ fn update_config(sheet: &mut Sheet, (name, order): (&str, &str), config: &Option
     let Some(config) = config else { return };
     sheet.line(&format!("{name}:\n Parallelism:\t"), &config.parallelism.to_string());
     sheet.amount(" Delay:\t\t", config.delay.cast_signed(), go_duration);
-    sheet.line(" On failure:\t", config.failure_action.as_str());
+    sheet.line(" On failure:\t", config.failure_action.unwrap_or_default().as_str());
     sheet.amount(" Monitoring Period: ", config.monitor.cast_signed(), go_duration);
     sheet.line(" Max failure ratio: ", &config.max_failure_ratio.to_string());
-    sheet.line(&format!(" {order}    "), config.order.as_str());
+    sheet.line(&format!(" {order}    "), config.order.unwrap_or_default().as_str());
 }
 
 fn placement(sheet: &mut Sheet, placement: &Placement) {

@@ -28,6 +28,7 @@ const FIELDS: &[(&str, Kind, &str)] = &[
     ("Spec PreviousSpec", Kind::Pointer, "UpdateConfig RollbackConfig EndpointSpec"),
     ("Mode", Kind::Pointer, "Replicated Global ReplicatedJob GlobalJob"),
     ("UpdateConfig RollbackConfig", Kind::Duration, "Delay Monitor"),
+    ("UpdateConfig RollbackConfig", Kind::Text, "FailureAction Order"),
     ("UpdateStatus", Kind::Pointer, "CompletedAt"),
     ("Spec TaskTemplate", Kind::List, "Networks"),
     ("Spec TaskTemplate", Kind::Pointer, "LogDriver Placement Resources RestartPolicy"),

@@ -117,10 +117,8 @@ fn apply_config(
     set(&mut config.delay, given(&format!("{prefix}-delay"), delay, parse::nanos)?);
     set(&mut config.monitor, given(&format!("{prefix}-monitor"), monitor, parse::nanos)?);
     // The command line has checked these words.
-    config.failure_action = failure_action
-        .as_ref()
-        .and_then(|action| action.parse().ok())
-        .unwrap_or(config.failure_action);
-    config.order = order.as_ref().and_then(|order| order.parse().ok()).unwrap_or(config.order);
+    config.failure_action =
+        failure_action.as_ref().and_then(|action| action.parse().ok()).or(config.failure_action);
+    config.order = order.as_ref().and_then(|order| order.parse().ok()).or(config.order);
     Ok(())
 }

@@ -27,6 +27,8 @@ impl SettingFlags {
         set(&mut to.update_deadline_ms, deadline);
         set(&mut to.judge, self.judge);
         switch(&mut to.promote_after_ms, "--promote-after", &self.promote_after, MILLISECONDS)?;
+        let drain = read("--drain-timeout", &self.drain_timeout, MILLISECONDS_OR_ZERO)?;
+        set(&mut to.drain_timeout_ms, drain);
         match read("--sticky", &self.sticky, MILLISECONDS_OR_ZERO)? {
             Some(0) => to.sticky_seconds = None,
             _ => set(&mut to.sticky_seconds, read("--sticky", &self.sticky, SECONDS)?),

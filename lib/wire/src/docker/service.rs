@@ -4,7 +4,7 @@ use super::labels::{Direction, HasSettings, LabelError, Transfer};
 use super::settings::{PortSettings, ServiceSettings};
 use super::task_spec::{NetworkAttachmentConfig, TaskSpec};
 use super::value::{Labels, Nanos, Time, Version};
-use crate::define::{objects, words};
+use crate::define::{objects, optional_word, words};
 use std::collections::BTreeMap;
 
 words! {
@@ -76,11 +76,30 @@ objects! {
     pub struct UpdateConfig {
         /// Tasks at a time; zero: all.
         parallelism: u64,
-        failure_action: FailureAction,
         /// 0 to 1.
         max_failure_ratio: f64,
+    } omitempty {
+        /// The default is `pause`, or `rollback` for the update of a service with a route and no data of its own.
+        #[serde(deserialize_with = "optional_word")]
+        failure_action: Option<FailureAction>,
+        /// The default is `stop-first`, or `start-first` for a service with a route and no data of its own.
+        #[serde(deserialize_with = "optional_word")]
+        order: Option<UpdateOrder>,
+        delay: Nanos,
+        monitor: Nanos,
+    }
+
+    /// How a service with a route is updated: what its spec says, and the defaults for the rest.
+    pub struct UpdateRules {
         order: UpdateOrder,
-    } omitempty { delay: Nanos, monitor: Nanos }
+        failure_action: FailureAction,
+        /// A task is ready only once the ports of the routes take connections.
+        awaits_ports: bool,
+        /// How long a task that is to stop may finish its requests while another task serves.
+        drain_timeout_ms: u64,
+        /// The same while no other task serves.
+        drain_timeout_alone_ms: u64,
+    }
 
     /// How clients reach a service.
     pub struct EndpointSpec {} omitempty { mode: Option<EndpointMode>, ports: Vec<PortConfig> }
@@ -150,6 +169,8 @@ objects! {
         /// Only with `status=true`.
         crash_looping_tasks: u64,
         rebalance: RebalanceStatus,
+        /// Only for a service with a route.
+        update_rules: Option<UpdateRules>,
     }
 
     /// How far the leader is in moving a service's tasks.

@@ -52,6 +52,8 @@ objects! {
         judge: Judge,
         /// A canary is promoted after this time, if it has had enough requests and fails no more than the stable version.
         promote_after_ms: Option<u64>,
+        /// How long a task that is to stop may finish the requests of its routes, before it gets its stop signal.
+        drain_timeout_ms: Option<u64>,
         /// Connections of one client go to one task until the client has been idle for this long.
         sticky_seconds: Option<u32>,
         /// The times at which a job runs: five fields of cron, `@daily`, `@every 90s` or `@never`.
@@ -165,6 +167,7 @@ impl ServiceSettings {
         to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;
         to.plain("shoal.judge", &mut self.judge, Form::plain("on or off"))?;
         to.optional("shoal.promote-after", &mut self.promote_after_ms, MILLISECONDS)?;
+        to.optional("shoal.drain-timeout", &mut self.drain_timeout_ms, MILLISECONDS_OR_ZERO)?;
         to.optional("shoal.sticky", &mut self.sticky_seconds, SECONDS)?;
         to.optional("shoal.schedule", &mut self.schedule, TEXT)?;
         to.optional("shoal.time-zone", &mut self.time_zone, TEXT)?;

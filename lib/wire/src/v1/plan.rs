@@ -3,7 +3,7 @@
 use super::endpoint::{DockerObject, Endpoint, Method};
 use crate::docker::network::NetworkCreate;
 use crate::docker::secret::SecretSpec;
-use crate::docker::service::ServiceSpec;
+use crate::docker::service::{ServiceSpec, UpdateRules};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -69,6 +69,9 @@ pub struct ServicePlan {
     pub obstacle: Option<String>,
     /// The update has too many steps to simulate, so the plan ends early.
     pub unfinished: bool,
+    /// How the service is updated. Null unless it has a route.
+    #[serde(default)]
+    pub update_rules: Option<UpdateRules>,
 }
 
 /// What happens to a service.

@@ -13,6 +13,7 @@ mod one_offs;
 mod outages;
 mod oversized;
 mod placement;
+mod route_defaults;
 mod running;
 mod scripts;
 mod stack_reversals;

@@ -271,6 +271,9 @@ impl World {
                 state,
                 at: self.wall(),
                 ready: state == TaskState::Running && self.is_ready(task),
+                awaits_port: state == TaskState::Running
+                    && !self.is_ready(task)
+                    && !task.route_ports.is_empty(),
                 ..task.status.clone()
             }),
         }

@@ -3,7 +3,7 @@
 
 use crate::rules::volumes::{protection, review, writers};
 use crate::rules::{
-    Failure, IdSource, detours, network, progress, rollback, secret, service, validate,
+    Failure, IdSource, defaults, detours, network, progress, rollback, secret, service, validate,
 };
 use crate::store::State;
 use shoal_model::command::StoreAction;
@@ -199,10 +199,14 @@ impl<'a> Steps<'a> {
         // Even the same spec resumes a paused update, and clears the record of a failed one.
         let update = stored.update_status.as_ref().map(|status| status.state);
         let is_well = matches!(update, None | Some(UpdateState::Updating | UpdateState::Completed));
+        // Even the same spec gives a service of 0.1.0 today's defaults. That replaces no task.
+        let defaults =
+            if self.is_rollback { stored.defaults } else { defaults::of_deployment(state, &spec) };
         if spec == stored.spec && is_well {
-            return Ok(Vec::new());
+            let write = || service::written(Service { defaults, ..Service::clone(stored) });
+            return Ok(Vec::from_iter((defaults != stored.defaults).then(write)));
         }
-        let mut stored = Service::clone(stored);
+        let mut stored = Service { defaults, ..Service::clone(stored) };
         // The end of an earlier rollback must not look like the failure of this version.
         if let Some(status) = &mut stored.update_status
             && status.state == UpdateState::RollbackStarted

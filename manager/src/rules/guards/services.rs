@@ -1,8 +1,9 @@
 //! The warnings about what is new in the spec of a service.
 
+use crate::rules::defaults;
 use crate::store::State;
 use shoal_model::placement::AFFINITIES_MAX;
-use shoal_model::spec::{OnPartition, UpdateOrder};
+use shoal_model::spec::{OnPartition, UpdateConfig, UpdateOrder};
 use shoal_model::{ServiceMode, ServiceSpec, fence};
 use std::collections::BTreeSet;
 
@@ -18,7 +19,31 @@ pub(crate) fn warnings(
     warnings.extend(affinity_warnings(state, spec, before, siblings));
     warnings.extend(traefik_warning(state, spec, before));
     warnings.extend(replicas_warning(spec, before));
+    warnings.extend(filled_in_warning(state, spec, before));
     warnings
+}
+
+/// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a monitor window of 5 s. A
+/// user may have written the same, so they count, and switch off the defaults of a route.
+fn filled_in_warning(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Option<String> {
+    let is_filled_in = |spec: &ServiceSpec| {
+        let config = spec.update;
+        config.states_stop_first
+            && config.monitor_ns == UpdateConfig::default().monitor_ns
+            && defaults::of_deployment(state, spec).apply_to(spec)
+    };
+    (is_filled_in(spec) && !before.is_some_and(is_filled_in)).then(|| {
+        format!(
+            "`{}` has a route, but its spec says stop-first, which Docker's client adds to any \
+             `--update-*` flag: for updates without a gap, use `--update-order start-first \
+             --update-failure-action rollback`",
+            spec.name
+        )
+    })
 }
 
 fn live_spec<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {

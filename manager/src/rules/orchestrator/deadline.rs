@@ -2,6 +2,7 @@
 
 use super::inputs::{Inputs, is_wanted};
 use super::places::{is_current, is_live, is_serving};
+use super::ports;
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
 use shoal_model::service::UpdateStatus;
 use shoal_model::{Task, TaskState};
@@ -23,6 +24,11 @@ pub(super) fn left(
     if progress.steps.iter().any(has_result) {
         allowed += Duration::from_nanos(service.window_ns() + service.rollout().delay_ns);
     }
+    if progress.steps.iter().flat_map(|step| progress.placed(step)).any(may_drain)
+        && service.defaults.is_routed(&service.spec)
+    {
+        allowed += service.drain_timeout(true);
+    }
     // Progress is the end of an old task, a place's first failure, or a step of a new task. None of them can repeat
     // for ever, since a place that keeps failing is left out.
     let tasks = inputs.state.tasks_by_service(service.id).map(|task| &**task);
@@ -33,7 +39,20 @@ pub(super) fn left(
     let ended = retired.chain(failed).map(|task| task.meta.updated_at);
     let last = ended.chain(advanced).fold(status.started_at, Ord::max);
     // Time without a leader and jumps of the clock do not count towards the deadline.
-    Some(allowed.saturating_sub(inputs.now.wall.since(last).min(inputs.steady_for?)))
+    let steady_for = inputs.steady_for?;
+    let left = allowed.saturating_sub(inputs.now.wall.since(last).min(steady_for));
+    let new = progress.steps.iter().filter_map(|step| step.new);
+    let waited = new.filter_map(|task| ports::waited(inputs.state, task, inputs.now.wall)).max();
+    let for_port = ports::deadline(&service.spec).zip(waited);
+    Some(
+        for_port
+            .map_or(left, |(limit, waited)| left.min(limit.saturating_sub(waited.min(steady_for)))),
+    )
+}
+
+/// Whether the task is to stop, and may be finishing its requests.
+fn may_drain(task: &Task) -> bool {
+    !is_wanted(task) && task.status.state == TaskState::Running
 }
 
 /// The user's deadline, or else the default plus the time that the specs grant to a stop and to a start.
@@ -45,10 +64,7 @@ fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let placed = progress.steps.iter().flat_map(|step| progress.placed(step));
     let stopping = placed.filter(|task| !is_wanted(task));
     let stop_ns = stopping.filter_map(|task| task.spec.container.stop_grace_period_ns).max();
-    let health_ns = spec.task.container.healthcheck.as_ref().map(|check| check.start_period_ns);
-    let liveness_ms = spec.task.liveness.as_ref().map(|probe| probe.start_period_ms);
-    let start = health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
-    let granted = Duration::from_nanos(stop_ns.unwrap_or(0)) + start.unwrap_or_default();
+    let granted = Duration::from_nanos(stop_ns.unwrap_or(0)) + ports::start_period(spec);
     Some(DEFAULT + granted)
 }
 
@@ -73,6 +89,12 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
 
 /// The reason for the status of an update whose deadline has passed.
 pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
+    let mut new = progress.steps.iter().filter_map(|step| step.new);
+    let missed_port =
+        |task| ports::missed_port(inputs.state, inputs.service, task, inputs.now.wall);
+    if let Some(why) = new.find_map(missed_port) {
+        return why;
+    }
     let deadline = limit(inputs, progress).unwrap_or_default();
     let with_error = |task: &Task, what: &str| {
         let refusal = task.status.refusals.first().map(|refusal| &refusal.reason);

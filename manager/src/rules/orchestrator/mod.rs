@@ -12,6 +12,7 @@ mod job;
 mod new_task;
 mod oversized;
 mod places;
+mod ports;
 mod progress;
 mod replicated;
 mod restart;
@@ -24,6 +25,7 @@ use crate::store::State;
 pub(crate) use inputs::{DownNodes, NodePresence};
 use inputs::{Inputs, Place};
 pub(crate) use places::{is_current, probation_left};
+pub(crate) use ports::missed_port;
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
 use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState};
 use std::collections::BTreeMap;
@@ -54,6 +56,10 @@ pub(crate) fn plan_service(
         down_nodes: DownNodes::new(state, service, now.wall, down_for),
         versions: 0..=u64::MAX,
     };
+    let corrections = ports::corrections(state, service);
+    if !corrections.is_empty() {
+        return Pass { actions: corrections, wake_after: None };
+    }
     if let Some(trial) = service.canary() {
         // The mark of an oversized service would replace the canary's status, and with that promote it.
         let fits = expansion::own_bytes(state, &service.spec).is_ok();

@@ -1,6 +1,7 @@
 //! A new task of a service.
 
 use super::inputs::{Inputs, Place};
+use crate::rules::defaults::route_ports;
 use crate::rules::expansion::container_of;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::RestartCondition;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 pub(crate) struct TaskFactory<'a> {
     inputs: &'a Inputs<'a>,
     spec: Arc<TaskSpec>,
+    route_ports: Vec<u16>,
 }
 
 impl<'a> TaskFactory<'a> {
@@ -19,7 +21,11 @@ impl<'a> TaskFactory<'a> {
         if inputs.service.spec.job.is_some() && spec.restart.condition == RestartCondition::Any {
             spec.restart.condition = RestartCondition::OnFailure;
         }
-        Self { inputs, spec: Arc::new(spec) }
+        Self {
+            inputs,
+            spec: Arc::new(spec),
+            route_ports: route_ports(inputs.state, inputs.service),
+        }
     }
 
     /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at once. `None`: the
@@ -115,6 +121,7 @@ impl<'a> TaskFactory<'a> {
             advanced_at: None,
             routed: !service.spec.routes.is_empty(),
             one_off: None,
+            route_ports: self.route_ports.clone(),
         }
     }
 }

@@ -141,17 +141,19 @@ impl<'a> Progress<'a> {
         self.serves(task).then(|| window.saturating_sub(self.now.since(task.meta.updated_at)))
     }
 
-    /// A volume has one user at a time, a fenced task never runs beside another, and a job that runs to completion never
+    /// A volume has one writer at a time, a fenced task never runs beside another, and a job that runs to completion never
     /// takes over from a running task.
     /// In the host's network the old task would answer the probes of the new one.
     pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
         let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
+        let shares_volumes =
+            |old: &Task| self.service.has_route_defaults() && !old.spec.writes_data();
         self.service.starts_first()
             && self.service.spec.task.node_network != Some(NodeNetwork::Host)
-            && step
-                .old
-                .iter()
-                .all(|it| it.volumes.is_empty() && it.on_partition == OnPartition::Keep)
+            && step.old.iter().all(|old| {
+                (old.volumes.is_empty() || shares_volumes(old))
+                    && old.on_partition == OnPartition::Keep
+            })
             && !step.tasks.tasks.iter().any(|task| completed(task))
     }
 

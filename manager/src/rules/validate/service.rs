@@ -57,6 +57,7 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
     schedule(spec)?;
     deadline(spec)?;
     promotion(spec)?;
+    drain_timeout(spec)?;
     automation::autoscale(spec)?;
     automation::follow_image(spec)?;
     super::placement::settings(spec)?;
@@ -128,6 +129,14 @@ fn promotion(spec: &ServiceSpec) -> Result<(), Invalid> {
         "only requests can promote a canary: use `--judge on`, or `--promote-after off`".to_owned()
     })?;
     duration(FIELD, ms.saturating_mul(1_000_000))
+}
+
+fn drain_timeout(spec: &ServiceSpec) -> Result<(), Invalid> {
+    const MS_MAX: u64 = 3_600_000;
+    let ms = spec.drain_timeout_ms.unwrap_or(0);
+    ensure(ms <= MS_MAX, "Labels.shoal.drain-timeout", || {
+        format!("{ms} ms: at most an hour is allowed")
+    })
 }
 
 fn task(spec: &TaskSpec) -> Result<(), Invalid> {

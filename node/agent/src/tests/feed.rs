@@ -8,12 +8,14 @@ use crate::saved_network::SavedNetwork;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_model::netstate::{
-    NetChange, NetFeedMessage, NetFeedRequest, NetKey, NetNetwork, NetRecord, NetState, NetUpdate,
+    NetChange, NetFeedMessage, NetFeedRequest, NetKey, NetNetwork, NetProxy, NetRecord, NetState,
+    NetUpdate,
 };
 use shoal_model::network::Subnets;
 use shoal_model::session::{AssignmentsKind, ManagerMessage};
-use shoal_model::{NetworkId, TaskState, Version};
+use shoal_model::{NetworkId, NodeId, TaskId, TaskState, Version};
 use shoal_transport::RpcStream;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -29,9 +31,9 @@ struct FakeSink {
     /// Attempts that fail before one succeeds.
     failures: Mutex<u32>,
     takes: Mutex<Duration>,
-    /// The versions that the proxy was given, and how long its requests stay in tasks.
+    /// The versions that the proxy was given, and the tasks out of rotation that have its requests.
     routed: Mutex<Vec<u64>>,
-    drains: Mutex<Duration>,
+    draining: Mutex<BTreeSet<TaskId>>,
 }
 
 impl FakeSink {
@@ -68,11 +70,8 @@ impl NetworkSink for FakeSink {
         Ok(())
     }
 
-    async fn drained(&self) {
-        let drains = *self.drains.lock();
-        if !drains.is_zero() {
-            tokio::time::sleep(drains).await;
-        }
+    async fn draining(&self) -> Option<BTreeSet<TaskId>> {
+        Some(self.draining.lock().clone())
     }
 
     async fn confirmed(&self, version: Version) {
@@ -176,6 +175,7 @@ async fn applied(feed: &mut RpcStream) -> u64 {
     let answer = tokio::time::timeout(limit, feed.recv()).await;
     match answer.expect("nothing is applied").unwrap().unwrap() {
         NetFeedRequest::Applied { version } => version.0,
+        NetFeedRequest::Draining(_) => panic!("tasks that the leader has not asked for"),
         NetFeedRequest::Hello => panic!("a second hello"),
         NetFeedRequest::Surveyed(_) => panic!("an answer without a survey"),
         NetFeedRequest::Suspects(_) => panic!("suspects without probes"),
@@ -214,12 +214,29 @@ async fn a_state_is_applied_kept_and_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_acknowledgement_waits_a_while_for_open_requests_and_later_states_do_not() {
+async fn tasks_with_open_requests_are_named_and_delay_no_acknowledgement() {
+    let mut setup = FeedFixture::new().await;
+    let (_manager, mut feed) = setup.feed().await;
+    setup.sink.draining.lock().insert(ID);
+    let id = NodeId::from_bits(1);
+    let proxy = NetProxy { id, settings: Default::default(), reports_draining: true };
+    let begun = Instant::now();
+    send(&mut feed, COMPLETE, 5, vec![NetChange::Put(NetRecord::Proxy(proxy))]).await;
+    assert_eq!(feed.recv().await.unwrap(), Some(NetFeedRequest::Draining([ID].into())));
+    assert_eq!(applied(&mut feed).await, 5);
+    setup.sink.draining.lock().clear();
+    assert_eq!(feed.recv().await.unwrap(), Some(NetFeedRequest::Draining(BTreeSet::new())));
+    assert_eq!(begun.elapsed().as_secs(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledgement_for_an_old_leader_waits_a_while_for_open_requests_and_later_states_do_not()
+ {
     let mut setup = FeedFixture::new().await;
     let (mut manager, mut feed) = setup.feed().await;
     // The wait is longer than a session lasts without answers to its heartbeats.
     let _answers = shoal_spawn::spawn(async move { manager.until("never", |_| false).await });
-    *setup.sink.drains.lock() = Duration::from_secs(3_600);
+    setup.sink.draining.lock().insert(ID);
     let begun = tokio::time::Instant::now();
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;

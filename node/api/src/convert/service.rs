@@ -3,11 +3,12 @@
 use super::mirror::Mirror as _;
 use super::{common, service_spec, task_spec};
 use crate::time::rfc3339;
-use shoal_model::ServiceSpec;
+use shoal_model::Service;
 use shoal_model::automation::Note;
 use shoal_model::control::ServiceView;
 use shoal_model::network::ServiceVip;
 use shoal_model::placement::Rebalance;
+use shoal_model::route_defaults::Rules;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{FailureAction, UpdateConfig};
 use shoal_wire::docker::labels::HasSettings as _;
@@ -38,8 +39,9 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
         }
         spec
     };
-    let write_spec = if detail.defaults { with_defaults } else { service_spec::write };
-    let spec = for_client(write_spec(&service.spec));
+    let spec =
+        if detail.defaults { with_defaults(service) } else { service_spec::write(&service.spec) };
+    let spec = for_client(spec);
     // The object's ports have the numbers that were assigned.
     let ports =
         if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
@@ -82,22 +84,55 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
                 .collect(),
             crash_looping_tasks: if detail.status { view.crash_looping_tasks } else { 0 },
             rebalance: rebalance_status(&service.rebalance),
+            update_rules: service.rules().map(write_rules),
         },
     }
 }
 
-fn with_defaults(spec: &ServiceSpec) -> wire::ServiceSpec {
-    let mut out = service_spec::write_whole(spec);
+fn with_defaults(service: &Service) -> wire::ServiceSpec {
+    let mut out = service_spec::write_whole(&service.spec);
     out.task_template.container_spec.stop_grace_period.get_or_insert(STOP_GRACE_DEFAULT_NS);
-    if !spec.has_rollback && spec.job.is_none() {
-        let failure_action = match spec.update.failure_action {
-            FailureAction::Rollback => FailureAction::Pause,
-            other => other,
-        };
-        let config = UpdateConfig { failure_action, ..spec.update };
-        out.rollback_config = Some(service_spec::write_update(&config));
+    if service.spec.job.is_none() {
+        let mut rollback = service.rollback_config();
+        if rollback.failure_action == FailureAction::Rollback {
+            rollback.failure_action = FailureAction::Pause;
+        }
+        out.update_config = Some(write_filled(&service.update_config()));
+        out.rollback_config = Some(write_filled(&rollback));
     }
     out
+}
+
+fn write_filled(config: &UpdateConfig) -> wire::UpdateConfig {
+    wire::UpdateConfig {
+        failure_action: Some(config.failure_action.mirror()),
+        order: Some(config.order.mirror()),
+        ..service_spec::write_update(config)
+    }
+}
+
+/// Takes the inserted defaults out of the update settings of a spec that a client has read with `insertDefaults`, as
+/// Docker's SDK for Python does. They are not the user's words, and must go when the service gains data or loses its
+/// route. Such a spec is known by the rollback config that was made up for it.
+pub(crate) fn remove_inserted_defaults(body: &mut wire::ServiceSpec, stored: &Service) {
+    let inserted = with_defaults(stored);
+    let is_echo = body.update_config == inserted.update_config
+        && body.rollback_config == inserted.rollback_config;
+    if is_echo && body.update_config.is_some() && !stored.spec.has_rollback {
+        body.rollback_config = None;
+        body.update_config = Some(service_spec::write_update(&stored.spec.update));
+    }
+}
+
+/// Writes how a service with a route is updated.
+pub(crate) fn write_rules(rules: Rules) -> wire::UpdateRules {
+    wire::UpdateRules {
+        order: rules.order.mirror(),
+        failure_action: rules.failure_action.mirror(),
+        awaits_ports: rules.awaits_ports,
+        drain_timeout_ms: rules.drain_timeout_ms,
+        drain_timeout_alone_ms: rules.drain_timeout_alone_ms,
+    }
 }
 
 /// A virtual address belongs to no subnet's link, so each is written as a block of one address.

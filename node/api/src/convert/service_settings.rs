@@ -35,6 +35,7 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
     spec.update_deadline_ms = settings.update_deadline_ms;
     spec.ignores_requests = settings.judge == wire::Judge::Off;
     spec.promote_after_ms = settings.promote_after_ms;
+    spec.drain_timeout_ms = settings.drain_timeout_ms;
     spec.endpoint.sticky_s = settings.sticky_seconds;
     spec.task.readiness =
         read_probe(settings.readiness, ProbeKind::Readiness, &at.field("Readiness"))?;
@@ -68,6 +69,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         update_deadline_ms: spec.update_deadline_ms,
         judge: if spec.ignores_requests { wire::Judge::Off } else { wire::Judge::On },
         promote_after_ms: spec.promote_after_ms,
+        drain_timeout_ms: spec.drain_timeout_ms,
         sticky_seconds: spec.endpoint.sticky_s,
         autoscale: spec.autoscale.map(write_autoscale).unwrap_or_default(),
         follow_image_seconds: spec.follow_image_s,

@@ -80,6 +80,10 @@ pub(crate) fn read(mut body: wire::ServiceSpec, at: &Place) -> ApiResult<ReadSpe
         endpoint: read_endpoint(body.endpoint_spec.unwrap_or_default(), &at.field("EndpointSpec"))?,
         ..ServiceSpec::default()
     };
+    if job.is_some() {
+        // A job has no updates, and its config is never written.
+        spec.update = spec.update.unstated();
+    }
     service_settings::read(body.shoal, &mut spec, &at.field("Shoal"))?;
     oddities::settle(&mut spec, &mut networks).into_iter().for_each(|text| at.warn(text));
     let lacks_replicas = body.mode.replicated.is_some_and(|it| it.replicas.is_none());
@@ -167,21 +171,24 @@ fn read_update(
     Ok(UpdateConfig {
         parallelism: config.parallelism,
         delay_ns: config.delay,
-        failure_action: config.failure_action.mirror(),
+        failure_action: config.failure_action.unwrap_or_default().mirror(),
         monitor_ns: if config.monitor == 0 { default.monitor_ns } else { config.monitor },
         max_failure_permille: (config.max_failure_ratio * 1000.0).round() as u32,
-        order: config.order.mirror(),
+        order: config.order.unwrap_or_default().mirror(),
+        states_stop_first: config.order == Some(wire::UpdateOrder::StopFirst),
+        states_pause: config.failure_action == Some(wire::FailureAction::Pause),
     })
 }
 
+/// What the user has left open stays open, so that a client which writes the spec back does not fix the defaults.
 pub(super) fn write_update(config: &UpdateConfig) -> wire::UpdateConfig {
     wire::UpdateConfig {
         parallelism: config.parallelism,
         delay: config.delay_ns,
-        failure_action: config.failure_action.mirror(),
+        failure_action: config.stated_failure_action().map(|action| action.mirror()),
         monitor: config.monitor_ns,
         max_failure_ratio: f64::from(config.max_failure_permille) / 1000.0,
-        order: config.order.mirror(),
+        order: config.stated_order().map(|order| order.mirror()),
     }
 }
 

@@ -184,6 +184,7 @@ fn full_service() -> ServiceSpec {
     (spec.auto_rebalance, spec.rebalance_after_ms) = (true, Some(90_000));
     spec.has_rollback = true;
     spec.update_deadline_ms = Some(0);
+    spec.drain_timeout_ms = Some(45_000);
     let probe =
         shoal_model::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
     spec.task.liveness =
@@ -194,6 +195,7 @@ fn full_service() -> ServiceSpec {
     spec.task.container.devices = vec!["/dev/a".into(), "/dev/b:/dev/c".into()];
     spec.task.container.shm_size_bytes = 1 << 20;
     spec.rollback.order = UpdateOrder::StartFirst;
+    spec.rollback.states_stop_first = false;
     spec.rollback.parallelism = 0;
     spec.update.max_failure_permille = 125;
     spec.task.resources.pids_limit = 7;
@@ -277,6 +279,17 @@ fn a_whole_service_survives_read_modify_write() {
     let in_fields = json!(service_spec::write(&spec));
     assert_eq!(in_fields["Labels"], json!(spec.labels));
     assert_eq!(service_spec(&in_fields), spec);
+}
+
+#[test]
+fn an_order_and_an_action_stay_open_or_stated_when_a_client_writes_them_back() {
+    for (order, action, is_stated) in [("", "", false), ("stop-first", "pause", true)] {
+        let config = json!({"Order": order, "FailureAction": action});
+        let task = json!({"ContainerSpec": {"Image": "a"}});
+        let spec = service_spec(&json!({"TaskTemplate": task, "UpdateConfig": config}));
+        assert_eq!([spec.update.states_stop_first, spec.update.states_pause], [is_stated; 2]);
+        assert_eq!(service_spec(&for_docker(&spec)), spec);
+    }
 }
 
 #[test]

@@ -172,6 +172,7 @@ impl Redact for Service {
             automation: self.automation.redacted(),
             history: Default::default(),
             runs: self.runs,
+            defaults: self.defaults,
         }
     }
 }
@@ -212,6 +213,7 @@ impl Redact for ServiceSpec {
             update: self.update,
             rollback: self.rollback,
             has_rollback: self.has_rollback,
+            drain_timeout_ms: self.drain_timeout_ms,
             endpoint: self.endpoint,
             on_partition: self.on_partition,
             affinities: self.affinities,

@@ -211,7 +211,7 @@ async fn update(
     Path(id): Path<String>,
     params: Params,
     headers: HeaderMap,
-    Typed(body, at): Typed<wire::ServiceSpec>,
+    Typed(mut body, at): Typed<wire::ServiceSpec>,
 ) -> ApiResult {
     let registry_auth = registry_auth(&headers)?;
     let version = super::swarm::version(&params)?;
@@ -240,6 +240,7 @@ async fn update(
     cluster::require_manager(&api)?;
     let warnings = at.warnings();
     let stored = cluster::service(&api, &id).await?.service;
+    service::remove_inserted_defaults(&mut body, &stored);
     let mut spec = Box::new(read_spec(&api, body, &at, Some(&stored.spec)).await?);
     let id = stored.id;
     // A spec that was read and written back has none: they are never shown.

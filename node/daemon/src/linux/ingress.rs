@@ -3,11 +3,13 @@
 use futures_util::StreamExt as _;
 use shoal_agent::SinkError;
 use shoal_ingress::ProxyHandle;
+use shoal_model::TaskId;
 use shoal_model::error::chain;
 use shoal_model::ingress::{IngressState, ProxyReport, RouteCounters, TaskCounters};
 use shoal_model::netstate::NetState;
 use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_overlay_net::OverlayHandle;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -64,8 +66,8 @@ impl Ingress {
         Ok(())
     }
 
-    pub(super) async fn drained(&self) {
-        self.proxy.drained().await;
+    pub(super) async fn draining(&self) -> Option<BTreeSet<TaskId>> {
+        self.proxy.draining().await
     }
 
     pub(super) async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {

@@ -242,8 +242,8 @@ impl NetworkSink for Sink {
         self.1.route(state).await
     }
 
-    async fn drained(&self) {
-        self.1.drained().await;
+    async fn draining(&self) -> Option<BTreeSet<shoal_model::TaskId>> {
+        self.1.draining().await
     }
 
     async fn proxy_report(&self) -> Option<ProxyReport> {

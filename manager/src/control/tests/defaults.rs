@@ -1,0 +1,31 @@
+//! When a service that 0.1.0 has stored takes on the defaults of a route.
+
+use super::{World, spec};
+use crate::consensus::Consensus as _;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::route::RouteSpec;
+use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, level, testing};
+
+#[tokio::test]
+async fn neither_the_upgrade_nor_scaling_is_a_deployment_and_the_defaults_replace_no_task() {
+    let world = World::new();
+    let cluster = Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())));
+    world.consensus.propose(vec![StoreAction::Create(cluster)]).await.unwrap();
+    let routes = vec![RouteSpec::new("shop.test".parse().unwrap(), 80)];
+    let mut shop = ServiceSpec { routes, ..spec("web") };
+    world.create(shop.clone()).await.unwrap();
+    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_2)]).await.unwrap();
+
+    shop.mode = ServiceMode::Replicated { replicas: 7 };
+    world.update(shop.clone(), false).await.unwrap();
+    let service = world.service().await.service;
+    assert!(!service.starts_first());
+    assert_eq!(service.drain_timeout(true).as_secs(), 4);
+
+    shop.labels.insert("team".to_owned(), "shop".to_owned());
+    world.update(shop, false).await.unwrap();
+    let service = world.service().await.service;
+    assert!(service.starts_first());
+    assert_eq!(service.drain_timeout(true).as_secs(), 30);
+    assert_eq!(service.spec_version, 1);
+}

@@ -1,0 +1,163 @@
+//! How a service is updated where its spec is silent. See docs/reference/updates.md.
+//!
+//! A service with a route and no data of its own starts first, waits for the ports of its routes, and rolls back. All
+//! others have Swarm's defaults. These defaults are never written into a spec, so they come and go with the route and
+//! the data.
+
+use crate::spec::{
+    FailureAction, Mount, MountKind, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder,
+};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The default drain timeout while another task serves.
+pub const DRAIN: Duration = Duration::from_secs(30);
+
+/// The default drain timeout while no other task serves. New requests wait at the proxies for all of that time.
+pub const DRAIN_ALONE: Duration = Duration::from_secs(4);
+
+/// Which defaults a service has. The leader sets this with each deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Defaults {
+    /// Swarm's, whatever the spec has: the service was last deployed below feature level 9.
+    #[default]
+    Swarm,
+    /// They depend on the routes and the data of the spec.
+    BySpec {
+        /// Traefik's labels gave it a route to its tasks when it was last changed. A spec alone does not tell that.
+        has_label_routes: bool,
+    },
+}
+
+impl Defaults {
+    /// Whether a route leads to the tasks of `spec`.
+    pub fn is_routed(self, spec: &ServiceSpec) -> bool {
+        self == Self::BySpec { has_label_routes: true }
+            || spec.routes.iter().any(|route| route.task_port().is_some())
+    }
+
+    /// Whether `spec` gets the defaults of a route.
+    pub fn apply_to(self, spec: &ServiceSpec) -> bool {
+        self != Self::Swarm
+            && self.is_routed(spec)
+            && spec.job.is_none()
+            && !spec.task.container.mounts.iter().any(holds_data)
+            && spec.endpoint.ports.iter().all(|port| port.mode != PublishMode::Host)
+    }
+}
+
+/// Each task has an anonymous volume of its own, unless its options lead to other storage.
+fn holds_data(mount: &Mount) -> bool {
+    let outlives_task = match &mount.kind {
+        MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
+        MountKind::Bind { .. } => true,
+        MountKind::Tmpfs { .. } => false,
+    };
+    outlives_task && !mount.read_only
+}
+
+/// The update settings of a spec that gets the defaults of a route.
+pub(crate) fn update(spec: &ServiceSpec) -> UpdateConfig {
+    let failure_action = spec.update.stated_failure_action().unwrap_or(FailureAction::Rollback);
+    UpdateConfig { failure_action, ..ordered(spec.update, UpdateOrder::StartFirst) }
+}
+
+/// The rollback settings of such a spec. A rollback that names no order has that of the updates.
+pub(crate) fn rollback(spec: &ServiceSpec) -> UpdateConfig {
+    ordered(spec.rollback, update(spec).order)
+}
+
+/// With start-first, the old task stays for the whole monitor window, so a new one that fails in it leaves no gap.
+fn ordered(config: UpdateConfig, default: UpdateOrder) -> UpdateConfig {
+    let order = config.stated_order().unwrap_or(default);
+    let monitor_ns = match order {
+        UpdateOrder::StartFirst => config.window_ns(),
+        UpdateOrder::StopFirst => config.monitor_ns,
+    };
+    UpdateConfig { order, monitor_ns, ..config }
+}
+
+/// How a service with a route is updated, for plans and for `svc inspect`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules {
+    pub order: UpdateOrder,
+    pub failure_action: FailureAction,
+    /// A task is ready only once the ports of the routes take connections.
+    pub awaits_ports: bool,
+    /// The drain timeout while another task serves.
+    pub drain_timeout_ms: u64,
+    /// The drain timeout while no other task serves.
+    pub drain_timeout_alone_ms: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::RouteSpec;
+    use crate::spec::PortConfig;
+    use FailureAction::{Pause, Rollback};
+    use UpdateOrder::{StartFirst, StopFirst};
+
+    const DEPLOYED: Defaults = Defaults::BySpec { has_label_routes: false };
+
+    fn site() -> ServiceSpec {
+        let routes = vec![RouteSpec::new("shop.test".parse().unwrap(), 80)];
+        ServiceSpec { routes, ..ServiceSpec::default() }
+    }
+
+    fn with_volume(name: &str, read_only: bool) -> ServiceSpec {
+        let kind = MountKind::Volume {
+            name: name.to_owned(),
+            driver: String::new(),
+            options: Default::default(),
+            labels: Default::default(),
+            no_copy: false,
+        };
+        let target = "/data".to_owned();
+        let mut spec = site();
+        spec.task.container.mounts =
+            vec![Mount { kind, target, read_only, options: Default::default() }];
+        spec
+    }
+
+    #[test]
+    fn only_a_deployed_service_with_a_route_and_no_data_gets_the_defaults() {
+        let unrouted = ServiceSpec::default();
+        let mut on_host = site();
+        on_host.endpoint.ports.push(PortConfig { mode: PublishMode::Host, ..Default::default() });
+        let mut redirected = site();
+        redirected.routes[0].options.redirect = Some("www.shop.test".parse().unwrap());
+        for (spec, applies) in [
+            (site(), true),
+            (with_volume("data", true), true),
+            (with_volume("", false), true),
+            (with_volume("data", false), false),
+            (on_host, false),
+            (redirected, false),
+            (unrouted.clone(), false),
+        ] {
+            assert_eq!(DEPLOYED.apply_to(&spec), applies, "{spec:?}");
+            assert!(!Defaults::Swarm.apply_to(&spec));
+        }
+        assert!(Defaults::BySpec { has_label_routes: true }.apply_to(&unrouted));
+    }
+
+    #[test]
+    fn what_a_spec_says_wins() {
+        let chosen = |spec: &ServiceSpec| {
+            let config = update(spec);
+            (
+                config.order,
+                config.failure_action,
+                rollback(spec).order,
+                rollback(spec).failure_action,
+            )
+        };
+        let mut spec = site();
+        assert_eq!(chosen(&spec), (StartFirst, Rollback, StartFirst, Pause));
+        spec.update.states_stop_first = true;
+        assert_eq!(chosen(&spec), (StopFirst, Rollback, StopFirst, Pause));
+        spec.update.states_pause = true;
+        assert_eq!(chosen(&spec), (StopFirst, Pause, StopFirst, Pause));
+    }
+}

@@ -1,0 +1,62 @@
+//! Waits until a new container takes connections at the ports of its routes.
+//!
+//! The ports are tried only until they are open. A program that is slow to accept under load must not leave the rotation
+//! for that, because its peers would get its load and follow it.
+
+use crate::runtime::{Finding, TaskRuntime};
+use shoal_model::ContainerId;
+use shoal_model::probe::{Check, ProbeKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Bounds of the pause between two attempts, which grows with the container's age.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The ports that a container must open.
+pub(crate) struct RoutePorts {
+    /// Returns [`shoal_model::Task::route_ports`], which the managers may change during the wait.
+    pub(crate) current: Box<dyn Fn() -> Vec<u16> + Send + Sync>,
+    /// An update watches the task, and can fail without harm. Otherwise one open port is enough, so that a mistake in one
+    /// route does not take the others down at the next restart.
+    pub(crate) needs_all: bool,
+}
+
+/// Tells `conclude` after each attempt why the container is not ready, and at last that it is.
+pub(crate) async fn wait(
+    runtime: Arc<dyn TaskRuntime>,
+    id: ContainerId,
+    ports: RoutePorts,
+    conclude: impl Fn(Option<String>),
+) {
+    let start = Instant::now();
+    loop {
+        let mut reasons = Vec::new();
+        let current = (ports.current)();
+        for port in &current {
+            reasons.extend(why_closed(&*runtime, id, *port).await);
+        }
+        if reasons.is_empty() || (!ports.needs_all && reasons.len() < current.len()) {
+            conclude(None);
+            return;
+        }
+        conclude(reasons.into_iter().next());
+        sleep((start.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+async fn why_closed(runtime: &dyn TaskRuntime, id: ContainerId, port: u16) -> Option<String> {
+    let check = Check::Tcp { port };
+    let probe = |kind| runtime.probe(id, kind, &check, CONNECT_TIMEOUT);
+    // Only a liveness probe tries loopback. It goes first, so a port that opens between the two is not taken for local.
+    if probe(ProbeKind::Liveness).await != Finding::Passed {
+        return Some(format!("port {port} takes no connection"));
+    }
+    (probe(ProbeKind::Readiness).await != Finding::Passed).then(|| {
+        format!(
+            "port {port} is open only on 127.0.0.1, which no request reaches: listen on 0.0.0.0"
+        )
+    })
+}
