@@ -160,6 +160,8 @@ impl User {
             options,
             restores: None,
             plan: false,
+            release: Default::default(),
+            build_log: None,
         })
     }
 

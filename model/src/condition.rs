@@ -4,7 +4,7 @@
 //! survives a change of leader. Those that no leader can know of are made by the node that has them.
 
 use crate::codec::Added;
-use crate::error::printable;
+use crate::error::{printable, printable_bytes};
 use crate::quote::{Quote, with_quote};
 use crate::{CertificateId, ContainerId, Meta, NodeId, ServiceId, Timestamp, VolumeId, level};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,8 @@ use std::fmt;
 pub const REASON_CHARS_MAX: usize = 600;
 /// The most characters of [`Condition::name`] and [`Condition::stack`].
 pub const NAME_CHARS_MAX: usize = 256;
+/// The most bytes of [`Condition::release`].
+const RELEASE_BYTES_MAX: usize = 480;
 
 /// Something that is wrong now. There is at most one of each kind for a subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,9 @@ pub struct Condition {
     /// Read through [`Self::quote`]. `None` in what was stored below feature level 9.
     #[serde(default, with = "Added::<9, 120>")]
     quote: Option<Quote>,
+    /// One line about the latest release of its stack, if that has a name.
+    #[serde(default, with = "Added::<9, 305>")]
+    pub release: Option<String>,
 }
 
 /// How much a condition matters.
@@ -188,7 +193,13 @@ impl Condition {
             reason: printable(reason, REASON_CHARS_MAX),
             command: printable(command, REASON_CHARS_MAX),
             quote: Some(Quote::default()),
+            release: None,
         }
+    }
+
+    /// Names the latest release of the subject's stack.
+    pub fn set_release(&mut self, text: &str) {
+        self.release = Some(printable_bytes(text, RELEASE_BYTES_MAX));
     }
 
     /// Adds what a task, a node or another program has said about the trouble.
@@ -209,7 +220,12 @@ impl Condition {
         if feature_level >= level::V0_2 {
             return self;
         }
-        Self { reason: printable(&self.line(), REASON_CHARS_MAX), quote: None, ..self }
+        Self {
+            reason: printable(&self.line(), REASON_CHARS_MAX),
+            quote: None,
+            release: None,
+            ..self
+        }
     }
 
     /// One line that names the subject, and holds no password. Nodes choose their own names, so it is still hostile text.

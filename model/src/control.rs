@@ -15,8 +15,8 @@ mod watch;
 
 pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
-    CanaryView, Deployed, MemberView, Phase, Running, ServiceProgress, StackChange, StackView,
-    Standing, TaskFailure, VersionProgress,
+    CanaryView, Deployed, MemberView, NeededBind, Phase, Running, ServiceProgress, StackChange,
+    StackView, Standing, TaskFailure, VersionProgress,
 };
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};

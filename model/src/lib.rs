@@ -75,6 +75,7 @@ pub mod quote;
 pub mod reach;
 mod redacted;
 pub mod reference;
+pub mod release;
 pub mod resources;
 mod role;
 pub mod route;

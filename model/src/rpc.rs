@@ -69,6 +69,8 @@ pub enum Method {
     TaskLoads = 90,
     /// One file of a backup ([`crate::volume::restore::FileQuery`]).
     ReadBackup = 68,
+    /// Which of the listed paths the node lacks.
+    MissingPaths = 91,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -89,7 +91,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -112,6 +114,7 @@ impl Method {
         Self::NetCheck,
         Self::Usage,
         Self::TaskLoads,
+        Self::MissingPaths,
         Self::Resources,
         Self::Images,
         Self::Pieces,
@@ -154,6 +157,7 @@ impl Method {
             | Self::NetCheck
             | Self::Usage
             | Self::TaskLoads
+            | Self::MissingPaths
             | Self::Resources
             | Self::TakeImage
             | Self::ListBackups

@@ -6,6 +6,7 @@
 
 use crate::codec::{Added, Setting};
 use crate::redacted::Redacted;
+use crate::release::Release;
 use crate::secret::SecretSpec;
 use crate::{
     Author, DeploymentId, Meta, NetworkId, NetworkSpec, SecretId, ServiceId, ServiceSpec, StackId,
@@ -58,6 +59,9 @@ pub struct StackVersion {
     #[serde(default, with = "Added::<9, 240>")]
     pub is_rolled_back: bool,
     pub state: DeploymentState,
+    /// Where it came from. A rollback has the release of the version that it restores.
+    #[serde(default, with = "Added::<9, 300>")]
+    pub release: Release,
 }
 
 /// How a deployment stands or has ended.
@@ -245,6 +249,8 @@ pub enum Content {
     Service(Box<StackService>),
     /// The name of a service of another profile, which pruning leaves alone.
     Disabled(String),
+    /// The end of the logs of the version's builds, for those who may deploy. The leader adds it, from feature level 9 on.
+    BuildLog(Redacted<String>),
 }
 
 /// A network that services of the stack use.
@@ -372,12 +378,20 @@ impl Item {
         if let Content::Service(service) = &self.content { Some(service) } else { None }
     }
 
+    /// The log that it holds, if it holds one.
+    pub fn build_log(&self) -> Option<&str> {
+        if let Content::BuildLog(log) = &self.content { Some(&log.0) } else { None }
+    }
+
     /// Whether it holds the data of a secret or the credentials of a registry.
     pub fn has_secret_data(&self) -> bool {
         match &self.content {
             Content::Secret(secret) => matches!(secret.data, SecretData::New(_)),
             Content::Service(service) => service.spec.registry_auth.is_some(),
-            Content::File(_) | Content::Network(_) | Content::Disabled(_) => false,
+            Content::File(_)
+            | Content::Network(_)
+            | Content::Disabled(_)
+            | Content::BuildLog(_) => false,
         }
     }
 
@@ -388,7 +402,11 @@ impl Item {
                 secret.data = SecretData::Unknown;
             }
             Content::Service(service) => service.spec.registry_auth = None,
-            Content::Secret(_) | Content::File(_) | Content::Network(_) | Content::Disabled(_) => {}
+            Content::Secret(_)
+            | Content::File(_)
+            | Content::Network(_)
+            | Content::Disabled(_)
+            | Content::BuildLog(_) => {}
         }
     }
 }

@@ -133,6 +133,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
             vec![frames!(r#"{"Prune":{"request":{"AllImages":true},"author":""}}"#)]
         }
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
+        Method::MissingPaths => vec![frames!(vec!["/etc/shadow"])],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],

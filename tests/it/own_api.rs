@@ -84,6 +84,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("post /stacks/{name}/deploy", "shop", "", r#"{"File":"services: {}"}"#),
         ("get /stacks/{name}", "shop", "", ""),
         ("get /stacks/{name}/content", "shop", "?version=1", ""),
+        ("get /stacks/{name}/build-log", "shop", "?version=1", ""),
         ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
         ("get /volumes", "", "", ""),
         ("get /volumes/{name}", "data", "", ""),

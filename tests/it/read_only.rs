@@ -176,7 +176,7 @@ fn request_line(route: &str, name: &str) -> String {
         "/containers/{id}/logs" | "/services/{id}/logs" | "/tasks/{id}/logs" => {
             "?stdout=1&stderr=1"
         }
-        "/shoal/v1/stacks/{name}/content" => "?version=1",
+        "/shoal/v1/stacks/{name}/content" | "/shoal/v1/stacks/{name}/build-log" => "?version=1",
         _ => "",
     };
     let method = if method == "*" { "PATCH" } else { method };

@@ -1,6 +1,6 @@
 //! A message as each kind of receiver expects it. Pure.
 //!
-//! Names, reasons, quotes and commands are hostile. They reach no header, and a chat gets them only inside one block of code
+//! Names, reasons, quotes, releases and commands are hostile. They reach no header, and a chat gets them only inside one block of code
 //! that they can't close.
 
 use http::header::{CONTENT_TYPE, HeaderName};
@@ -111,10 +111,13 @@ fn text(alerts: &[Alert], escape: fn(&str) -> String) -> String {
             None => {
                 let word = severity.as_str().to_uppercase();
                 let since = since.format("%F %R UTC");
-                format!("{word} since {since}: {}\n    {}\n", line(reason), line(command))
+                let release = alert.condition.release.as_deref();
+                let release = release.map(|text| format!("    latest release: {}\n", line(text)));
+                let release = release.unwrap_or_default();
+                format!("{word} since {since}: {}\n{release}    {}\n", line(reason), line(command))
             }
         };
-        if text.len() + entry.len() > TEXT_BYTES_MAX {
+        if shown > 0 && text.len() + entry.len() > TEXT_BYTES_MAX {
             return text + &format!("and {} more: see shoal status\n", alerts.len() - shown);
         }
         text += &entry;
@@ -193,6 +196,8 @@ struct WebhookAlert<'a> {
     reason: &'a str,
     quote: Quote,
     command: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -225,6 +230,7 @@ fn item(alert: &Alert) -> WebhookAlert<'_> {
         reason: condition.reason(),
         quote: condition.quote(),
         command: &condition.command,
+        release: condition.release.as_deref(),
     }
 }
 
@@ -250,12 +256,14 @@ struct Labels<'a> {
     stack: &'a str,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Annotations<'a> {
     summary: &'a str,
     /// Alertmanager drops it if it is empty.
     quote: Quote,
     command: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<&'a str>,
 }
 
 fn alertmanager<'a>(
@@ -273,7 +281,12 @@ fn alertmanager<'a>(
             name: &it.name,
             stack: it.stack.as_deref().unwrap_or_default(),
         },
-        annotations: Annotations { summary: it.reason(), quote: it.quote(), command: &it.command },
+        annotations: Annotations {
+            summary: it.reason(),
+            quote: it.quote(),
+            command: &it.command,
+            release: it.release.as_deref(),
+        },
         // It refuses an alert that ends before it starts, which another leader's clock could cause.
         starts_at: it.since.min(end).rfc3339(),
         ends_at: end.rfc3339(),
@@ -290,7 +303,7 @@ fn alertmanager<'a>(
         let severity = Severity::Warning.as_str();
         all.push(PostableAlert {
             labels: Labels { alertname: "test", cluster, severity, ..Labels::default() },
-            annotations: Annotations { summary: TEST_TEXT, quote: Quote::default(), command: "" },
+            annotations: Annotations { summary: TEST_TEXT, ..Annotations::default() },
             starts_at: now.rfc3339(),
             ends_at: now.plus(ALERTMANAGER_TEST_LIFE).rfc3339(),
         });

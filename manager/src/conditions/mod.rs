@@ -13,6 +13,7 @@ mod inputs;
 mod jobs;
 pub(crate) mod lost_quorum;
 mod rehearsals;
+mod releases;
 mod replicas;
 mod requests;
 mod routes;
@@ -46,7 +47,9 @@ pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
             .map(|certificate| vec![cluster::of_certificate(inputs, certificate)]),
         Subject::Engine | Subject::Container(_) => None,
     };
-    found.into_iter().flatten().flatten().collect()
+    let mut found: Vec<_> = found.into_iter().flatten().flatten().collect();
+    found.iter_mut().for_each(|finding| releases::add_to(&mut finding.condition, state));
+    found
 }
 
 /// Everything that has a condition, or could have one.

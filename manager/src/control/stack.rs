@@ -2,7 +2,7 @@
 
 use super::handler::{Call, Handler};
 use super::plan;
-use super::stack_commit::{next_stack, trial};
+use super::stack_commit::{build_log, next_stack, trial};
 use crate::context::Context;
 use crate::loops::deployer::EXPIRY;
 use crate::loops::forecast::Forecast;
@@ -18,6 +18,7 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{Deployed, ServiceProgress, StackView};
 use shoal_model::object::StoreObject as _;
+use shoal_model::release::Release;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::{
     self, CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
@@ -98,7 +99,7 @@ impl Handler for DeployStack {
         }
         let before = call.state.stack_by_name(&self.name).into_iter().flat_map(Stack::versions);
         let ids: Vec<_> = before.map(|version| version.deployment_id).chain([self.id]).collect();
-        let outcome = deploy(Arc::new(self), call).await;
+        let outcome = deploy(self, call).await;
         // Another attempt needs the staged parts.
         if !outcome.as_ref().is_err_and(|failure| failure.effect != Effect::None) {
             discard(call.context, &ids).await;
@@ -127,7 +128,18 @@ impl Handler for RollBackStack {
         }
         let follows = Some(stack.current.deployment_id);
         let restores = Some(target.number);
-        let request = DeployStack { name, id, follows, staged, items, options, restores, plan };
+        let request = DeployStack {
+            name,
+            id,
+            follows,
+            staged,
+            items,
+            options,
+            restores,
+            plan,
+            release: Release::default(),
+            build_log: None,
+        };
         let state = call.context.fresh_view().await?;
         let mut deployed = request.handle(Call { state: &state, ..call }).await?;
         deployed.warnings.extend(warnings);
@@ -190,8 +202,11 @@ impl Handler for RemoveStack {
     }
 }
 
-async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, Failure> {
+async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Failure> {
     check_name(&request.name)?;
+    let log = build_log(call.state, &steps(call.context, call.state, &request)?, &request);
+    request.items.extend(log);
+    let request = Arc::new(request);
     let context = call.context.clone();
     let state = call.state.clone();
     let tried = Arc::clone(&request);

@@ -4,18 +4,20 @@ use crate::consensus::ProposeError;
 use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::{is_restart_due, live, note_restarts};
 use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::rules::deployment::{canary, reversal};
+use crate::rules::deployment::{binds, canary, reversal};
 use crate::rules::volumes::writers;
 use crate::rules::{Failure, labels, service};
 use crate::store::State;
+use shoal_model::cluster::Redacted;
 use shoal_model::control::request::DeployStack;
 use shoal_model::control::{Deployed, StackChange};
+use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::{
     Content, Deployment, DeploymentState, Item, Member, Role, STACK_BYTES_MAX, SecretData, Stack,
     StackNetwork, StackSecret, StackVersion, Stage,
 };
-use shoal_model::{Author, Meta, ServiceId, ServiceSpec, StackId};
+use shoal_model::{Author, Meta, ServiceId, ServiceSpec, StackId, level};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -60,6 +62,7 @@ pub(crate) fn next_stack(
         restores: request.restores,
         is_rolled_back: false,
         state: DeploymentState::Preparing,
+        release: release(before, request),
     };
     let mut earlier = before.map(|stack| stack.earlier.clone()).unwrap_or_default();
     // A version that has completed stays a target for rollbacks, also if deploying it again does not complete. So its
@@ -74,8 +77,7 @@ pub(crate) fn next_stack(
             if old.state == DeploymentState::Completed {
                 earlier.push(old.clone());
             }
-            let StackVersion { deployment_id, bytes, state, .. } = current;
-            current = StackVersion { deployment_id, bytes, state, ..old };
+            current = repeated(old, current);
         }
         Some(mut old) => {
             current.number = old.number + 1;
@@ -102,6 +104,36 @@ pub(crate) fn next_stack(
         deployment: Deployment { author, ..deployment(state, steps, request) },
         due_restarts,
     })
+}
+
+/// A rollback has the release of the version that it restores.
+fn release(before: Option<&Stack>, request: &DeployStack) -> Release {
+    let mut versions = before.into_iter().flat_map(Stack::versions);
+    let restored = versions.find(|version| Some(version.number) == request.restores);
+    restored.map_or(&request.release, |version| &version.release).bounded()
+}
+
+/// The version `old`, deployed once more by `new`, which has the same content.
+fn repeated(old: StackVersion, new: StackVersion) -> StackVersion {
+    let StackVersion { deployment_id, parts, bytes, state, release, .. } = new;
+    let release = if release.is_better_than(&old.release) { release } else { old.release.clone() };
+    StackVersion { deployment_id, parts, bytes, state, release, ..old }
+}
+
+/// The item that keeps the log of the version's builds. A rollback has that item already.
+pub(crate) fn build_log(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Option<Item> {
+    if request.plan || request.restores.is_some() || state.feature_level() < level::V0_2 {
+        return None;
+    }
+    // When the same content is deployed again, its builds have only found their steps in the cache.
+    let first_log = state.stack_by_name(steps.name).and_then(|stack| {
+        let mut parts = state.parts_of(stack.current.deployment_id);
+        let log = parts.find_map(|part| part.item.build_log())?;
+        has_content_of(state, steps, &stack.current).then_some(log)
+    });
+    let log = first_log.or(request.build_log.as_ref().map(|log| log.0.as_str()))?;
+    let content = Content::BuildLog(Redacted(log_tail(log, BUILD_LOG_BYTES_MAX)));
+    Some(Item { place: String::new(), content })
 }
 
 fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deployment {
@@ -135,7 +167,7 @@ fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
     let names = steps.items.iter().filter_map(|item| match &item.content {
         Content::Service(service) => Some(&service.spec.name),
         Content::Disabled(name) => Some(name),
-        Content::File(_) | Content::Network(_) | Content::Secret(_) => None,
+        Content::File(_) | Content::Network(_) | Content::Secret(_) | Content::BuildLog(_) => None,
     });
     let kept: BTreeSet<_> = names.collect();
     let own = state.live_services().filter(|service| is_of(steps.name, &service.spec.labels));
@@ -158,8 +190,10 @@ fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
         }
         item.content
     };
-    let old = state.parts_of(old.deployment_id).map(|part| as_stored(&part.item));
-    old.eq(steps.items.iter().map(|item| as_stored(item)))
+    let declares = |item: &&Item| item.build_log().is_none();
+    let old = state.parts_of(old.deployment_id).map(|part| &part.item).filter(declares);
+    let new = steps.items.iter().copied().filter(declares);
+    old.map(as_stored).eq(new.map(as_stored))
 }
 
 fn trim(earlier: &mut Vec<StackVersion>) {
@@ -191,7 +225,9 @@ pub(crate) fn trial(
     each(steps, |item| match &item.content {
         Content::Network(network) => try_network(copy, steps, network, item, &mut outcome),
         Content::Secret(secret) => try_secret(copy, steps, secret, &mut outcome),
-        Content::File(_) | Content::Service(_) | Content::Disabled(_) => Ok(()),
+        Content::File(_) | Content::Service(_) | Content::Disabled(_) | Content::BuildLog(_) => {
+            Ok(())
+        }
     })?;
     outcome.warnings.extend(canary::assign_roles(&copy.state, steps, &mut stack.deployment)?);
     let services = steps.services();
@@ -211,7 +247,9 @@ pub(crate) fn trial(
         let before = copy.state.clone();
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
         let restart = is_restart_due(&stack, &before, name);
-        apply(copy, canary::release(&before, steps, &stack, service, restart))?;
+        let writes = canary::release(&before, steps, &stack, service, restart)?;
+        outcome.unchanged.extend(writes.is_empty().then(|| name.clone()));
+        apply(copy, Ok(writes))?;
         warnings.extend(steps.review(&before, service));
         warnings.retain(|text| seen.insert(text.clone()));
         outcome.warnings.extend(warnings.iter().map(|text| placed(item, text)));
@@ -223,6 +261,7 @@ pub(crate) fn trial(
         Ok(())
     })?;
     prune(copy, None)?;
+    outcome.binds = binds::needed(&at_start, &steps.items);
     // A router may use a middleware of a service that is released after its own.
     outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state.translation()));
     Ok(outcome)

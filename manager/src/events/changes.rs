@@ -106,7 +106,18 @@ fn of_stack(old: Option<&Stack>, stack: &Stack, exists: bool, time: Timestamp) -
     let cause = stack.deployment.reversal.as_ref().and_then(|reversal| reversal.cause.as_ref());
     let event = swarm_event(EventType::Stack, action, stack.id, time).with("name", &stack.name);
     let event = cause.into_iter().fold(event, |event, service| event.with("cause", service));
-    Some(event.with("version", version.number.to_string()))
+    let mut event = event.with("version", version.number.to_string());
+    let release = &version.release;
+    let facts = [
+        ("commit", release.commit.clone()),
+        ("branch", release.branch.clone()),
+        ("dirty", if release.is_dirty { "true".to_owned() } else { String::new() }),
+        ("message", release.message.clone()),
+        ("restores", version.restores.map(|number| number.to_string()).unwrap_or_default()),
+    ];
+    let known = facts.into_iter().filter(|(_, value)| !value.is_empty());
+    event.attributes.extend(known.map(|(key, value)| (key.to_owned(), value)));
+    Some(event)
 }
 
 /// An update is a new epoch: a move, a restore, a failover or a reset.

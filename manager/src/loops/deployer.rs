@@ -198,7 +198,10 @@ impl Entry {
                     part.item.content = Content::Secret(secret);
                     self.take(vec![StoreAction::Update(Object::StackPart(Box::new(part)))])?;
                 }
-                Content::File(_) | Content::Service(_) | Content::Disabled(_) => {}
+                Content::File(_)
+                | Content::Service(_)
+                | Content::Disabled(_)
+                | Content::BuildLog(_) => {}
             }
         }
         canary::assign_roles(&self.state, steps, &mut self.stack.deployment)?;

@@ -5,7 +5,7 @@ use crate::codec::Added;
 use crate::ingress::TaskCounters;
 use crate::secret::{OnChange, SecretKind};
 use crate::stack::{Member, Reversal, StackVersion};
-use crate::{ContainerId, TaskId, TaskState, Timestamp};
+use crate::{ContainerId, NodeId, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -151,6 +151,23 @@ pub struct Deployed {
     pub changes: Vec<StackChange>,
     /// Only for a plan.
     pub plans: Vec<ServicePlan>,
+    /// The names of the services that the version leaves as they are.
+    #[serde(default, with = "Added::<9, 303>")]
+    pub unchanged: Vec<String>,
+    /// The paths that nodes must have. Only the nodes can tell whether they do.
+    #[serde(default, with = "Added::<9, 304>")]
+    pub binds: Vec<NeededBind>,
+}
+
+/// The source of a bind mount, without which a service's tasks can't start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NeededBind {
+    /// Where the service is declared, as `FILE:LINE`; may be empty.
+    pub place: String,
+    pub service: String,
+    pub source: String,
+    /// The nodes on which the tasks may run, each with its name.
+    pub nodes: Vec<(NodeId, String)>,
 }
 
 /// A write to a network, secret or config, by its name.

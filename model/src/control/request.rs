@@ -13,6 +13,7 @@ use crate::id::{ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::redacted::Redacted;
+use crate::release::Release;
 use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
 use crate::storage::checks::CheckVerdict;
@@ -291,6 +292,12 @@ requests! {
         restores: Option<u64>,
         /// Only predict the effect.
         plan: bool,
+        /// A rollback ignores it, and takes that of the version that it restores.
+        #[serde(default, with = "Added::<9, 301>")]
+        release: Release,
+        /// The end of the logs of the builds that have made the images.
+        #[serde(default, with = "Added::<9, 302>")]
+        build_log: Option<Redacted<String>>,
     } -> Deployed;
     RollBackStack {
         name: String,

@@ -209,6 +209,34 @@ impl NodeQuery for PruneDisk {
     }
 }
 
+/// Asks which of these absolute paths a node lacks.
+#[derive(Debug)]
+pub struct FindMissingPaths(pub Vec<String>);
+
+impl NodeQuery for FindMissingPaths {
+    const METHOD: Method = Method::MissingPaths;
+    type Request = Vec<String>;
+    type Frame = Vec<String>;
+    type Answer = Vec<String>;
+
+    fn deadline(&self) -> Duration {
+        REPORT_DEADLINE
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self::Request {
+        self.0.clone()
+    }
+
+    /// Only the paths that were asked for count, and each of them once.
+    fn check(&self, missing: Self::Frame) -> Result<Self::Answer, RpcError> {
+        Ok(self.0.iter().filter(|path| missing.contains(path)).cloned().collect())
+    }
+}
+
 /// Has a node list the backups in a repository, the oldest first.
 #[derive(Debug)]
 pub struct ListBackups(pub BackupQuery);

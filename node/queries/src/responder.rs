@@ -1,7 +1,7 @@
 //! Hands each question to the code that answers it.
 
 use crate::json::{self, ResourcesRequest};
-use crate::questions::{CheckNetwork, ListBackups, ReadUsage, TEXT_LENGTH_MAX};
+use crate::questions::{CheckNetwork, FindMissingPaths, ListBackups, ReadUsage, TEXT_LENGTH_MAX};
 use crate::storage::Storage;
 use crate::{disk, events, log_stream, prune, usage};
 use futures_util::future::BoxFuture;
@@ -15,8 +15,13 @@ use shoal_overlay_net::NodeNetCheck;
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::query::{OwnNode, answer};
 use shoal_transport::{RpcStream, StreamError};
+use std::path::Path;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
+
+/// How long a look at paths may take. One of them may be on a network file system that hangs.
+const PATHS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Held while the disk is measured, so that impatient clients can't multiply the load on it.
 static MEASURING: Mutex<()> = Mutex::const_new(());
@@ -44,6 +49,7 @@ impl OwnNode for Responder {
             Method::TaskLoads => Box::pin(answer::<ReadTaskLoads>(stream, async move |tasks| {
                 Ok(usage::task_loads(&self.usage, &tasks))
             })),
+            Method::MissingPaths => Box::pin(answer::<FindMissingPaths>(stream, missing_paths)),
             Method::Resources => Box::pin(self.serve_resources(stream)),
             Method::ListBackups => {
                 Box::pin(answer::<ListBackups>(stream, shoal_volumes::list_backups))
@@ -109,6 +115,16 @@ async fn net_check(engine: &EngineHandle) -> Result<NodeNetCheck, RpcError> {
             Err(RpcError::new(ErrorCode::Unavailable, "the node currently has no overlay network"))
         }
     }
+}
+
+/// Keeps the paths that certainly do not exist.
+async fn missing_paths(mut paths: Vec<String>) -> Result<Vec<String>, RpcError> {
+    let looking = shoal_spawn::spawn_blocking(move || {
+        paths.retain(|path| matches!(Path::new(path).try_exists(), Ok(false)));
+        paths
+    });
+    let missing = tokio::time::timeout(PATHS_WAIT_MAX, looking).await.ok().and_then(Result::ok);
+    missing.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, "its file systems do not answer"))
 }
 
 async fn refuse(mut stream: RpcStream) -> Result<(), StreamError> {

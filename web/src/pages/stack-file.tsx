@@ -10,8 +10,10 @@ import { canWrite, Do } from "../ui/action";
 import { Editor } from "../ui/code";
 import { Card, Loaded, Note, Page } from "../ui/layout";
 
-export const readFile = async (name: string, version: number) =>
-  (await v1("get", "/stacks/{name}/content", { name, query: { version } })).File;
+export const readContent = (name: string, version: number) =>
+  v1("get", "/stacks/{name}/content", { name, query: { version } });
+
+const readFile = async (name: string, version: number) => (await readContent(name, version)).File;
 
 /** By stack. An edit survives a look at another page. The new stack has the empty name. */
 const drafts = new Observable(new Map<string, Draft>());

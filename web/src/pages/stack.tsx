@@ -24,7 +24,7 @@ import { Card, Empty, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Prose, When } from "../ui/text";
 import { RouteCard } from "./routes";
-import { File, readFile } from "./stack-file";
+import { File, readContent } from "./stack-file";
 
 const byStack = () => groupBy(cluster.use().service.values(), (it) => stackOf(it) ?? "");
 
@@ -51,7 +51,7 @@ export function Stacks() {
             icon: "stacks",
             title: "No stacks yet",
             text: "A stack is the services of one Compose file. It has versions, and can be rolled back.",
-            command: "shoal stack deploy -c compose.yaml shop",
+            command: "shoal deploy",
           }}
           columns={[
             {
@@ -171,10 +171,30 @@ const Deployment = ({ status }: { status: V1["StackStatus"] }) => (
   </Card>
 );
 
+function Release({ of }: { of: V1["Release"] }) {
+  const commit = of.Commit && of.Commit.slice(0, 7) + (of.Dirty ? "-dirty" : "");
+  const parts = [commit, of.Branch, of.Message].filter(Boolean);
+  return parts.length ? <p>{parts.join(" · ")}</p> : null;
+}
+
+function Changes({ before, after }: Record<"before" | "after", V1["StackContent"]>) {
+  const renewed = Object.keys(after.Images).filter(
+    (name) => before.Images[name] && before.Images[name] !== after.Images[name],
+  );
+  return (
+    <>
+      {renewed.length > 0 && <p>New code in {renewed.join(", ")}.</p>}
+      {(!renewed.length || before.File !== after.File) && (
+        <FileDiff before={before.File} after={after.File} />
+      )}
+    </>
+  );
+}
+
 function Versions({ stack, versions }: { stack: string; versions: V1["StackVersion"][] }) {
   const numbers = versions.map((it) => it.Version);
-  const load = () => Promise.all(numbers.map((it) => readFile(stack, it)));
-  const version = (files: string[], it: V1["StackVersion"], index: number) => (
+  const load = () => Promise.all(numbers.map((it) => readContent(stack, it)));
+  const version = (contents: V1["StackContent"][], it: V1["StackVersion"], index: number) => (
     <Version
       key={it.Version}
       of={it}
@@ -182,8 +202,9 @@ function Versions({ stack, versions }: { stack: string; versions: V1["StackVersi
       back={index < versions.length - 1 && <Do action={rollBackStack(stack, it.Version)} />}
     >
       {it.Restores && <p>A rollback to version {it.Restores}.</p>}
+      {it.Release && <Release of={it.Release} />}
       {index > 0 ? (
-        <FileDiff before={files[index - 1] ?? ""} after={files[index] ?? ""} />
+        <Changes before={contents[index - 1]!} after={contents[index]!} />
       ) : (
         <p class="muted">The oldest version that is kept.</p>
       )}
@@ -191,7 +212,7 @@ function Versions({ stack, versions }: { stack: string; versions: V1["StackVersi
   );
   return (
     <Loaded from={useLoad(numbers.join(), load)}>
-      {(files) => versions.map((it, index) => version(files, it, index)).reverse()}
+      {(contents) => versions.map((it, index) => version(contents, it, index)).reverse()}
     </Loaded>
   );
 }

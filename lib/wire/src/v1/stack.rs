@@ -44,6 +44,11 @@ pub const CONTENT: Endpoint<StackContent, ContentQuery> = Endpoint::new(
     "/stacks/{name}/content",
     "Returns the resolved file of a version, with its images and the versions of its secrets.",
 );
+pub const BUILD_LOG: Endpoint<BuildLog, ContentQuery> = Endpoint::new(
+    Method::Get,
+    "/stacks/{name}/build-log",
+    "Returns the end of the logs of the builds of a version.",
+);
 pub const FORGET: Endpoint = Endpoint::new(
     Method::Delete,
     "/stacks/{name}",
@@ -109,6 +114,29 @@ objects! {
         /// The names of services that pruning leaves alone.
         disabled: Vec<String>,
         options: DeployOptions,
+    }
+    omitempty {
+        release: Release,
+        /// The logs of the builds that have made the images. The last 32 KiB are kept.
+        build_log: String,
+    }
+
+    /// Where a version came from. A text that is not known is empty. Events and alerts show all of it.
+    pub struct Release {
+        /// The whole id of the commit.
+        commit: String,
+        /// The first 100 bytes are kept.
+        branch: String,
+        /// Whether the working tree differed from the commit.
+        dirty: bool,
+        /// The first 200 bytes of its first line are kept.
+        message: String,
+    }
+
+    /// What is kept of the builds of a version.
+    pub struct BuildLog {
+        /// Empty if nothing was built for the version.
+        text: String,
     }
 
     /// A return to an earlier version.
@@ -190,6 +218,8 @@ objects! {
         changes: Vec<ObjectChange>,
         /// Only for a plan.
         services: Vec<ServicePlan>,
+        /// The names of the services that the version leaves as they are.
+        unchanged: Vec<String>,
     }
 
     /// A write to a network, secret or config.
@@ -249,6 +279,8 @@ objects! {
         rolled_back: bool,
         /// The version that it is a rollback to.
         restores: Option<u64>,
+        /// A rollback has that of the version that it restores.
+        release: Release,
     }
 
     /// One service in a deployment.
@@ -283,7 +315,7 @@ objects! {
     }
 }
 
-/// The parameters of [`CONTENT`].
+/// The parameters of [`CONTENT`] and [`BUILD_LOG`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ContentQuery {

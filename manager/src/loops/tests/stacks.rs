@@ -225,8 +225,18 @@ pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions
     let id = DeploymentId::from_bits(world.state.version().0.into());
     let name = "shop".to_owned();
     let ids = Arc::new(CountingIds::after(1 << 40));
-    let request =
-        DeployStack { name, id, follows, staged: 0, items, options, restores: None, plan: false };
+    let request = DeployStack {
+        name,
+        id,
+        follows,
+        staged: 0,
+        items,
+        options,
+        restores: None,
+        plan: false,
+        release: Default::default(),
+        build_log: None,
+    };
     let items = request.items.iter().collect();
     let now = world.wall();
     let steps = Steps { name: "shop", items, is_rollback: false, now, ids: &*ids };

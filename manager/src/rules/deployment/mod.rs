@@ -8,6 +8,7 @@
 //! that is first tried on a share of the requests. `restoration` prepares an earlier version for a user's rollback, and
 //! `standing` tells the user what each service runs afterwards.
 
+pub(crate) mod binds;
 pub(crate) mod canary;
 pub(crate) mod order;
 pub(crate) mod restoration;

@@ -95,6 +95,7 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
                 restores: None,
                 is_rolled_back: false,
                 state: DeploymentState::Preparing,
+                release: Default::default(),
             };
             let stored = state.stack(id).map(|stack| stack.meta);
             let meta = stored.unwrap_or(meta);

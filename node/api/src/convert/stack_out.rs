@@ -5,6 +5,7 @@ use shoal_model::control::{
     MemberView, Phase, Running, ServiceProgress, StackChange, StackView, Standing, TaskFailure,
     VersionProgress,
 };
+use shoal_model::release::Release;
 use shoal_model::secret::{OnChange, SecretKind};
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
 use shoal_wire::v1::progress;
@@ -82,7 +83,12 @@ fn version(version: StackVersion) -> wire::StackVersion {
             DeploymentState::Superseded => wire::DeploymentState::Superseded,
         },
         restores: version.restores,
+        release: release(version.release),
     }
+}
+
+fn release(Release { commit, branch, is_dirty, message }: Release) -> wire::Release {
+    wire::Release { commit, branch, dirty: is_dirty, message }
 }
 
 fn service(view: MemberView) -> wire::ServiceStatus {
@@ -152,7 +158,7 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
                 let versions = if is_config { &mut all.configs } else { &mut all.secrets };
                 versions.insert(it.spec.name, revision);
             }
-            Content::Network(_) | Content::Disabled(_) => {}
+            Content::Network(_) | Content::Disabled(_) | Content::BuildLog(_) => {}
         }
     }
     all

@@ -3,6 +3,7 @@
 mod absent;
 mod alerts;
 mod archive;
+mod binds;
 mod build;
 mod buildkit;
 mod certificates;

@@ -1,5 +1,6 @@
 //! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
 
+use super::binds;
 use super::rollouts::write_plan;
 use super::services::{checked_registry_auth, complete, local_warnings, network_names};
 use crate::body::{Dialect, Place, Typed};
@@ -15,11 +16,13 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
+use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, PromoteStack, RemoveStack,
     RollBackStack, StageStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
+use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::{
@@ -37,6 +40,8 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&PROGRESS, ReadSensitive, progress),
         v1(&wire::STATUS, ReadSensitive, status),
         v1(&wire::CONTENT, ReadSensitive, content),
+        // A build may print whatever it was given, such as a token in an argument.
+        v1(&wire::BUILD_LOG, Write, build_log),
         v1_raw(&wire::DEPLOY, Write, deploy),
         v1(&wire::ROLL_BACK, Write, roll_back),
         v1(&wire::PROMOTE, Write, promote),
@@ -59,6 +64,13 @@ async fn content(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::Stac
     Ok(stack_out::content(ask(&api, request).await?))
 }
 
+async fn build_log(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::BuildLog> {
+    let request = GetStackVersion { name: call.name, number: call.query.version };
+    let items = ask(&api, request).await?;
+    let text = items.iter().find_map(Item::build_log).unwrap_or_default();
+    Ok(wire::BuildLog { text: text.to_owned() })
+}
+
 async fn forget(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, RemoveStack(call.name)).await
 }
@@ -79,7 +91,9 @@ async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<w
     let networks = network_names(&api).await?;
     let options = read_options(&options);
     let request = RollBackStack { name, id, to, options, plan, restores_secrets: restore_secrets };
-    Ok(answer(id, ask(&api, request).await?, Vec::new(), &networks))
+    let deployed = ask(&api, request).await?;
+    let warnings = binds::warnings(&api, &deployed.binds).await;
+    Ok(answer(id, deployed, warnings, &networks))
 }
 
 /// Reads the body itself, because a stack may be far larger than any other request.
@@ -95,6 +109,9 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     let follows = follows.transpose().map_err(|err| ApiError::field("Follows", err))?;
     let options = read_options(&body.options);
     let plan = body.options.plan;
+    let release = read_release(body.release.clone());
+    let build_log = log_tail(&body.build_log, BUILD_LOG_BYTES_MAX);
+    let build_log = (!build_log.is_empty()).then_some(Redacted(build_log));
     let mut reader = Reader {
         api: &api,
         networks: network_names(&api).await?,
@@ -111,8 +128,20 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         staged += u32::try_from(items.len()).unwrap_or(0);
         ask(&api, StageStack { name: name.clone(), id, first, items }).await?;
     }
-    let request = DeployStack { name, id, follows, staged, items, options, restores: None, plan };
+    let request = DeployStack {
+        name,
+        id,
+        follows,
+        staged,
+        items,
+        options,
+        restores: None,
+        plan,
+        release,
+        build_log,
+    };
     let deployed = ask(&api, request).await?;
+    reader.warnings.extend(binds::warnings(&api, &deployed.binds).await);
     Ok(Json(answer(id, deployed, reader.warnings, &reader.networks)).into_response())
 }
 
@@ -136,6 +165,10 @@ fn read_options(options: &wire::DeployOptions) -> DeployOptions {
     DeployOptions { prune, eager, timeout_ms, canary }
 }
 
+fn read_release(wire::Release { commit, branch, dirty, message }: wire::Release) -> Release {
+    Release { commit, branch, is_dirty: dirty, message }.bounded()
+}
+
 fn answer(
     id: DeploymentId,
     deployed: Deployed,
@@ -153,6 +186,7 @@ fn answer(
         warnings,
         changes: deployed.changes.into_iter().map(stack_out::change).collect(),
         services,
+        unchanged: deployed.unchanged,
     }
 }
 

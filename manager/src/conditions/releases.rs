@@ -1,0 +1,39 @@
+//! Names the latest release in the conditions of a stack's services, because it is the first suspect.
+
+use crate::store::State;
+use shoal_model::condition::{Condition, Subject};
+use shoal_model::stack::{Stack, StackVersion};
+
+/// Adds the release to a condition, if it belongs to a stack whose release has a name.
+pub(super) fn add_to(condition: &mut Condition, state: &State) {
+    // A release does nothing to the backups and copies of a volume.
+    if matches!(condition.subject, Subject::Volume(_)) {
+        return;
+    }
+    let stack = condition.stack.as_deref().and_then(|name| state.stack_by_name(name));
+    if let Some(text) = stack.and_then(latest) {
+        condition.set_release(&text);
+    }
+}
+
+/// After a rollback, the version that was taken back is named too.
+fn latest(stack: &Stack) -> Option<String> {
+    let current = &stack.current;
+    let before = stack.earlier.iter().rfind(|version| version.number != current.number);
+    match (current.restores, before) {
+        (Some(number), Some(before))
+            if !current.release.is_empty() || !before.release.is_empty() =>
+        {
+            let restored = StackVersion { number, ..current.clone() };
+            Some(format!("{}, rolled back to {}", named(before), named(&restored)))
+        }
+        _ => (!current.release.is_empty()).then(|| named(current)),
+    }
+}
+
+fn named(version: &StackVersion) -> String {
+    if version.release.is_empty() {
+        return format!("version {}", version.number);
+    }
+    format!("version {} ({})", version.number, version.release)
+}
