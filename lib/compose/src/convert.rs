@@ -11,7 +11,7 @@ use crate::report::suggestion;
 use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
-use crate::{build, container, deploy, networks, placement, read, routes};
+use crate::{build, container, deploy, extensions, networks, placement, read, routes};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_model::volume::policy::SECRET_DEFAULT;
@@ -182,6 +182,7 @@ impl Context<'_> {
         let dependencies =
             dependencies.filter_map(|(key, it)| it.reported(self.dependency(key, it))?).collect();
         finish(fields);
+        extensions::check_open_mappings(node);
         Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
     }
 
@@ -280,7 +281,9 @@ impl Context<'_> {
             return Ok(None);
         };
         let mode = other.get("deploy").and_then(|deploy| deploy.text_at("mode"));
-        if condition == Condition::Completed && !mode.is_some_and(|mode| mode.ends_with("-job")) {
+        let is_job =
+            mode.is_some_and(|mode| mode.ends_with("-job")) || other.get("x-schedule").is_some();
+        if condition == Condition::Completed && !is_job {
             node.warn("only a job completes, so this waits until it is ready: give it `deploy.mode: replicated-job`");
             condition = Condition::Healthy;
         }

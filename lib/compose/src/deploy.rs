@@ -4,6 +4,7 @@ use crate::error::Result;
 use crate::fields::{Fields, each, word};
 use crate::node::Node;
 use crate::report::suggestion;
+use crate::schedule::schedule;
 use crate::{container, read, volume_policy};
 use shoal_wire::docker::autoscale::Autoscale;
 use shoal_wire::docker::labels::{MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS};
@@ -28,7 +29,8 @@ const CPU_PERIOD_DEFAULT_US: i64 = 100_000;
 /// A service's spec without its name, container, networks and ports.
 pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
     let mut deploy = service.part("deploy");
-    let mode = mode(&mut deploy, service);
+    let schedule = either(deploy.take("x-schedule"), service.take("x-schedule"), schedule);
+    let mode = mode(&mut deploy, service, schedule.is_some());
     if mode.is_job() {
         deploy.disregard("update_config rollback_config", "changing a job runs it again");
     }
@@ -37,7 +39,9 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
     hardware
         .devices
         .extend(each(service.items("devices"), container::device).into_iter().flatten());
-    let restart = service.read("restart", restart);
+    // As with cron, a run that fails is not repeated before its next time, unless the file asks for that.
+    let never = || RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
+    let restart = service.read("restart", restart).or_else(|| schedule.is_some().then(never));
     let placement = Placement {
         platforms: Vec::from_iter(service.with("platform", platform)),
         ..deploy.inner("placement", placement)
@@ -67,6 +71,9 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
                 service.take("x-drain-timeout"),
                 drain_timeout,
             ),
+            time_zone: schedule.as_ref().and_then(|schedule| schedule.time_zone.clone()),
+            overlap: schedule.as_ref().and_then(|schedule| schedule.overlap),
+            schedule: schedule.map(|schedule| schedule.times),
             autoscale: either(deploy.take("x-autoscale"), service.take("x-autoscale"), autoscale)
                 .unwrap_or_default(),
             judge: either(deploy.take("x-judge"), service.take("x-judge"), judge)
@@ -109,7 +116,8 @@ fn either<T: PartialEq>(
     long.or(short).map(|(_, value)| value)
 }
 
-fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>) -> ServiceMode {
+/// A service with a schedule is a job, whichever mode it names.
+fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>, has_schedule: bool) -> ServiceMode {
     let long = deploy.take("replicas");
     let short = service.take("scale");
     let replicas = either(long, short, read::count);
@@ -117,6 +125,11 @@ fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>) -> ServiceMode {
     if let Some(node) = long.or(short).filter(|_| matches!(name, Some("global" | "global-job"))) {
         node.disregard("a global service has one task per node");
     }
+    let name = match name {
+        Some("global") if has_schedule => Some("global-job"),
+        None | Some("replicated") if has_schedule => Some("replicated-job"),
+        name => name,
+    };
     let mut mode = ServiceMode::default();
     let count = replicas.or(Some(1));
     match name {

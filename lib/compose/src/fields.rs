@@ -3,31 +3,11 @@
 //! A wrong value goes into the report and counts as absent, so that the other keys are still read.
 
 use crate::error::{Error, Result};
+use crate::extensions;
 use crate::node::Node;
 use crate::report::suggestion;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-
-/// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
-const EXTENSIONS: [(&str, &[&str]); 2] = [
-    (
-        "service",
-        &[
-            "x-apart",
-            "x-autoscale",
-            "x-drain-timeout",
-            "x-follow-image",
-            "x-judge",
-            "x-near",
-            "x-promote-after",
-            "x-rebalance",
-            "x-rebalance-after",
-            "x-routes",
-            "x-secret-env",
-        ],
-    ),
-    ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),
-];
 
 #[derive(Default)]
 pub(crate) struct Fields<'a> {
@@ -121,6 +101,9 @@ impl<'a> Fields<'a> {
 
     /// Like [`Self::done`], for the top of a file. A key there often holds an anchor, and is named after its use.
     pub(crate) fn done_at_top(mut self) {
+        for (key, node) in self.left.iter().filter(|(_, node)| !node.has_anchor()) {
+            extensions::warn_if_misplaced(key, node);
+        }
         self.left.retain(|key, _| !key.starts_with("x-"));
         self.done();
     }
@@ -132,31 +115,13 @@ impl<'a> Fields<'a> {
                 return;
             }
             if key.starts_with("x-") {
-                self.warn_if_mistaken(key, node);
+                extensions::warn_if_mistaken(key, node, &self.known);
                 continue;
             }
             let hint =
                 Some(suggestion(key, self.known.iter().copied())).filter(|it| !it.is_empty());
             let hint = hint.unwrap_or_else(|| "; keys of your own begin with `x-`".to_owned());
             Node { key: key.into(), ..node.with_text("") }.refuse(format!("unknown key{hint}"));
-        }
-    }
-
-    /// Any key may begin with `x-`, so one of Shoal's that is misplaced or misspelt would be dropped without a word.
-    fn warn_if_mistaken(&self, key: &str, node: &Node) {
-        // A short key may differ by only one letter, or a user's own `x-notes` would be taken for a misspelt `x-routes`.
-        let slips_max = if key.len() <= "x-routes".len() { 1 } else { 2 };
-        let is_close = |it: &&str| {
-            it.starts_with("x-")
-                && it.len().abs_diff(key.len()) <= slips_max
-                && strsim::damerau_levenshtein(key, it) <= slips_max
-        };
-        let hint = suggestion(key, self.known.iter().copied().filter(is_close));
-        let node = Node { key: key.into(), ..node.with_text("") };
-        match EXTENSIONS.iter().find(|(_, keys)| keys.contains(&key)) {
-            Some((owner, _)) => node.disregard(&format!("write it directly under a {owner}")),
-            None if hint.is_empty() => {}
-            None => node.warn(format!("it has no effect{hint}")),
         }
     }
 }

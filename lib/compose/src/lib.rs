@@ -5,7 +5,8 @@
 //!
 //! No key is dropped silently. A key that has no effect here gets a warning with its file and line, so that files which
 //! Docker runs also run here. It is an error only if the service would have less protection or different data without
-//! that key. One run reports all errors.
+//! that key. One run reports all errors. A key that begins with `x-` is the user's own, unless `extensions` finds that it
+//! was probably meant for Shoal.
 
 #![forbid(unsafe_code)]
 
@@ -15,6 +16,7 @@ mod container;
 mod convert;
 mod deploy;
 mod error;
+mod extensions;
 mod fields;
 mod indent;
 mod load;
@@ -26,6 +28,7 @@ mod placement;
 mod read;
 mod report;
 mod routes;
+mod schedule;
 mod short;
 mod stack;
 mod standalone;
@@ -37,7 +40,7 @@ mod yaml;
 
 pub use convert::convert;
 pub use error::Error;
-pub use load::{Input, PROJECT_NAME, Project, load};
+pub use load::{Input, PROJECT_NAME, Project, load, variables};
 pub use node::FILE_BYTES_MAX;
 pub use stack::{
     Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,

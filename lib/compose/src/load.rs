@@ -52,10 +52,18 @@ impl Project<'_> {
         self.report.warnings()
     }
 
-    /// The `name` of the files, unless [`PROJECT_NAME`] is set.
-    pub fn implied_name(&self) -> Option<String> {
-        let is_unset = !self.root.source.variables.contains_key(PROJECT_NAME);
-        self.root.text_at("name").filter(|_| is_unset).map(str::to_owned)
+    /// The name that Compose gives the project: [`PROJECT_NAME`], or else the `name` of the files, or else the name of their
+    /// folder. The last two are written in lower case, and lose what a name can't have. It may be empty.
+    pub fn name(&self) -> String {
+        let source = &self.root.source;
+        if let Some(name) = source.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
+            return name.clone();
+        }
+        let written = self.root.text_at("name").filter(|name| !name.is_empty());
+        let folder = source.dir.file_name().unwrap_or_default().to_string_lossy();
+        let mut name = written.unwrap_or(&folder).to_lowercase();
+        name.retain(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
+        name.trim_start_matches(['-', '_']).to_owned()
     }
 
     /// The merged file without the `content` of secrets, and without the `x-` keys whose anchors may have held it.
@@ -84,6 +92,18 @@ impl Project<'_> {
 pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
     merged(input, report.clone()).or_else(|error| report.verdict(Err(error)))
+}
+
+/// The variables of `input`, with the defaults from its env files or from the `.env` in its working directory.
+///
+/// # Errors
+/// One of those files can't be read.
+pub fn variables(input: &Input<'_>) -> Result<BTreeMap<String, String>> {
+    let named = |path: &PathBuf| Named { path: joined(&input.dir, path), by: None };
+    let env_files: Vec<_> = input.env_files.iter().map(named).collect();
+    let fill = Interpolation::new(Files::new(input.read), Rc::default());
+    let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
+    loader.variables(&input.dir, &env_files, &input.variables)
 }
 
 fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
@@ -328,7 +348,7 @@ impl Loader<'_, '_> {
                 own.insert(name.to_owned(), self.fill.files.copy(node)?);
             }
         }
-        fields.done();
+        fields.done_at_top();
         Ok(())
     }
 
@@ -386,7 +406,7 @@ fn is_absent(err: &io::Error) -> bool {
     matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory)
 }
 
-/// The keys of a file. The specification ignores `version`, and the command line names the stack.
+/// The keys of a file. The specification ignores `version`, and [`Project::name`] reads `name`.
 pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
     let mut fields = Fields::of(root)?;
     fields.text("version");

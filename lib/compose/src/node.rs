@@ -43,6 +43,8 @@ pub(crate) struct Node {
     pub(crate) key: Rc<str>,
     pub(crate) tag: Option<Tag>,
     pub(crate) body: Body,
+    /// Whether the file gives it an anchor, so that it may be used elsewhere.
+    pub(crate) is_anchored: bool,
 }
 
 /// How a value affects the one that it is merged onto.
@@ -66,6 +68,12 @@ pub(crate) enum Body {
 }
 
 impl Node {
+    /// The place of a whole file.
+    pub(crate) fn top(source: Source) -> Self {
+        let source = source.into();
+        Self { source, line: 1, key: "".into(), tag: None, body: Body::Null, is_anchored: false }
+    }
+
     /// A node with another value, and with this node's file, line and key.
     pub(crate) fn with(&self, body: Body) -> Self {
         Self {
@@ -74,6 +82,7 @@ impl Node {
             key: self.key.clone(),
             tag: None,
             body,
+            is_anchored: false,
         }
     }
 
@@ -230,6 +239,11 @@ impl Node {
             Body::Map(entries) => entries.values_mut().collect(),
             _ => Vec::new(),
         }
+    }
+
+    /// Whether it has an anchor, or anything in it has.
+    pub(crate) fn has_anchor(&self) -> bool {
+        self.is_anchored || self.children().into_iter().any(Self::has_anchor)
     }
 
     pub(crate) fn depth(&self) -> usize {

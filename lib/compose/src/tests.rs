@@ -75,6 +75,51 @@ fn a_later_file_overrides_what_an_earlier_one_includes() {
 }
 
 #[test]
+fn a_schedule_makes_a_job_that_is_not_repeated() {
+    let long = "x-schedule: {cron: '30 2 * * *', time_zone: Europe/Berlin, overlap: queue}";
+    for (keys, expected) in [
+        ("x-schedule: '@daily'", r#"Shoal: {"Schedule":"@daily"}"#),
+        ("x-schedule: '@daily'", r#"Mode: {"ReplicatedJob""#),
+        ("x-schedule: '@daily'", r#""Condition":"none""#),
+        ("x-schedule: '@daily', restart: 'on-failure:3'", r#""MaxAttempts":3"#),
+        ("deploy: {mode: global, x-schedule: '@daily'}", r#"Mode: {"GlobalJob""#),
+        (long, r#"{"Overlap":"queue","Schedule":"30 2 * * *","TimeZone":"Europe/Berlin"}"#),
+        ("x-schedule: {cron: '@daily', timezone: UTC}", "did you mean `time_zone`?"),
+        ("x-schedule: {at: '@daily'}", "`cron` is required"),
+    ] {
+        let output = of_service(keys, "");
+        assert!(output.contains(expected), "{keys}: {output}");
+    }
+}
+
+#[test]
+fn a_key_that_was_meant_for_shoal_gets_a_warning_and_one_of_the_user_does_not() {
+    for (keys, top, expected) in [
+        ("x-shedule: a", "", "did you mean `x-schedule`?"),
+        ("x-cron: a", "", "its times from `x-schedule`"),
+        ("x-time-zone: a", "", "time_zone"),
+        ("x-domains: [a]", "", "`x-routes`"),
+        ("x-shoal: {routes: a}", "", "no prefix"),
+        ("x-backups: a", "", "write `x-backup` directly under a volume"),
+        ("deploy: {x-route: [a]}", "", "write `x-routes` directly under a service"),
+        ("environment: {x-schedule: a}", "", "write it directly under a service"),
+        ("init: true", "x-routes: [a]", "write it directly under a service"),
+    ] {
+        let output = of_service(keys, top);
+        assert!(output.starts_with("warning") && output.contains(expected), "{keys}: {output}");
+    }
+    let top = "x-routes: &routes []\nx-casaos: {main: a}";
+    let output = of_service("x-notes: a, x-owner: b, x-hosts: &hosts [a]", top);
+    assert!(!output.contains("warning"), "{output}");
+}
+
+/// The result for a file with one service that has these keys, and with `top` above it.
+fn of_service(keys: &str, top: &str) -> String {
+    let text = format!("{top}\nservices: {{a: {{image: x, {keys}}}}}");
+    outcome(&Disk::from([("/app/compose.yaml".into(), text)]), "deploy")
+}
+
+#[test]
 fn small_files_cannot_fill_the_memory_or_the_stack() {
     let lines = |line: &dyn Fn(usize) -> String| (1..200).map(line).collect::<String>();
     let aliases = lines(&|n| format!("x-{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));

@@ -20,7 +20,7 @@ struct Open {
 
 /// The documents of a file.
 pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec<Node>> {
-    let top = Node { source: source.into(), line: 1, key: "".into(), tag: None, body: Body::Null };
+    let top = Node::top(source);
     let mut open = Vec::<Open>::new();
     let mut anchors = BTreeMap::<usize, Node>::new();
     let mut documents = Vec::new();
@@ -78,6 +78,7 @@ pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
             _ => continue,
         };
         if anchor != 0 {
+            node.is_anchored = true;
             anchors.insert(anchor, files.copy(&node)?);
         }
         open.last_mut().map_or(&mut documents, |parent| &mut parent.items).push(node);

@@ -1,0 +1,150 @@
+//! The keys that begin with `x-`. Any such key is valid, so one that was meant for Shoal would be dropped without a word.
+//!
+//! A key gets a warning if it is one of Shoal's in the wrong place, a misspelling of one, or a guess at one. All others
+//! are the user's own.
+
+use crate::node::Node;
+
+/// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
+const EXTENSIONS: [(&str, &[&str]); 2] = [
+    (
+        "service",
+        &[
+            "x-apart",
+            "x-autoscale",
+            "x-drain-timeout",
+            "x-follow-image",
+            "x-judge",
+            "x-near",
+            "x-promote-after",
+            "x-rebalance",
+            "x-rebalance-after",
+            "x-routes",
+            "x-schedule",
+            "x-secret-env",
+        ],
+    ),
+    ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),
+];
+
+/// Words that show what a key was meant for, each row with the way to say it. The first row with one of a key's words counts.
+const GUESSES: [(&str, &str); 18] = [
+    ("backup restic", "backups are `x-backup`, under a volume"),
+    (
+        "copy copies standby replicate replication failover",
+        "standby copies are `x-copies`, under a volume",
+    ),
+    ("snapshot", "snapshots are `x-snapshots`, under a volume"),
+    (
+        "timezone tz zone overlap",
+        "write `x-schedule: {cron: …, time_zone: …, overlap: …}` under a service",
+    ),
+    (
+        "schedule scheduled scheduler cron crontab cronjob every interval periodic timer",
+        "a job gets its times from `x-schedule`, under a service",
+    ),
+    (
+        "job once oneshot migrate migration",
+        "a job has `deploy.mode: replicated-job`, and others wait for it with `depends_on`",
+    ),
+    (
+        "route routing domain host hostname url ingress proxy tls ssl http certificate redirect port expose sticky auth",
+        "host names and their options are `x-routes`, under a service",
+    ),
+    (
+        "autoscale autoscaling autoscaler scale scaling hpa",
+        "autoscaling is `x-autoscale`, under a service",
+    ),
+    ("replica", "use `deploy.replicas`, or `x-autoscale`"),
+    ("follow autoupdate watchtower", "a service follows its image's tag with `x-follow-image`"),
+    (
+        "near apart affinity antiaffinity colocate spread placement rebalance",
+        "use `x-near`, `x-apart`, `x-rebalance` or `deploy.placement`, under a service",
+    ),
+    (
+        "health healthcheck ready readiness liveness probe",
+        "use `healthcheck`, or `shoal.readiness` and `shoal.liveness` under `deploy.labels`",
+    ),
+    (
+        "canary promote",
+        "a canary is asked for with `shoal deploy --canary`, and `x-promote-after` ends it",
+    ),
+    (
+        "update rollback rollout strategy deadline",
+        "use `deploy.update_config`, or `shoal.update-deadline` under `deploy.labels`",
+    ),
+    (
+        "partition metadata limit",
+        "use `deploy.resources`, or a label that begins with `shoal.` under `deploy.labels`",
+    ),
+    ("secret", "a secret becomes a variable with `x-secret-env`, under a service"),
+    ("drain", "open requests get their time from `x-drain-timeout`, under a service"),
+    ("shoal", "Shoal's keys have no prefix but `x-`, such as `x-routes` and `x-schedule`"),
+];
+
+/// The mappings of a service that take any key, so that one of Shoal's that is indented too far becomes an entry.
+const OPEN_MAPPINGS: [&[&str]; 5] = [
+    &["environment"],
+    &["labels"],
+    &["deploy", "labels"],
+    &["build", "args"],
+    &["build", "labels"],
+];
+
+/// Warns of a key that nobody has read, if it was probably meant for Shoal. `known` has the keys of its mapping.
+pub(crate) fn warn_if_mistaken(key: &str, node: &Node, known: &[&str]) {
+    let place = Node { key: key.into(), ..node.with_text("") };
+    let mut beside = known.iter().filter(|own| own.starts_with("x-"));
+    if let Some(meant) = beside.find(|own| is_close(key, own)) {
+        place.warn(format!("it has no effect; did you mean `{meant}`?"));
+    } else if let Some(advice) = misplaced(key) {
+        place.disregard(&advice);
+    } else if let Some(advice) = guessed(key).filter(|_| !node.has_anchor()) {
+        place.disregard(advice);
+    }
+}
+
+/// Warns of a key in a place where Shoal has none, if it is one of Shoal's or nearly so.
+pub(crate) fn warn_if_misplaced(key: &str, node: &Node) {
+    if let Some(advice) = misplaced(key) {
+        Node { key: key.into(), ..node.with_text("") }.disregard(&advice);
+    }
+}
+
+/// Warns of Shoal's keys among the variables and labels of a service.
+pub(crate) fn check_open_mappings(service: &Node) {
+    for path in OPEN_MAPPINGS {
+        let mapping = path.iter().try_fold(service, |node, key| node.get(key));
+        let entries = mapping.and_then(|node| node.entries().ok()).unwrap_or_default();
+        for (key, node) in entries.into_iter().filter(|(key, _)| key.starts_with("x-")) {
+            warn_if_misplaced(key, node);
+        }
+    }
+}
+
+/// Where the key belongs, if it is one of Shoal's or nearly so.
+fn misplaced(key: &str) -> Option<String> {
+    let mut all =
+        EXTENSIONS.iter().flat_map(|(owner, keys)| keys.iter().map(move |own| (*owner, *own)));
+    let (owner, own) = all.find(|(_, own)| is_close(key, own))?;
+    let what = if own == key { "it".to_owned() } else { format!("`{own}`") };
+    Some(format!("write {what} directly under a {owner}"))
+}
+
+fn is_close(key: &str, own: &str) -> bool {
+    // A short key may differ by only one letter, or a user's own `x-notes` would be taken for a misspelt `x-routes`.
+    let slips_max = if key.len() <= "x-routes".len() { 1 } else { 2 };
+    key.starts_with("x-")
+        && own.len().abs_diff(key.len()) <= slips_max
+        && strsim::damerau_levenshtein(&key.to_lowercase(), own) <= slips_max
+}
+
+/// The way to say what the key seems to ask for.
+fn guessed(key: &str) -> Option<&'static str> {
+    let key = key.to_lowercase();
+    let has_word = |word: &str| {
+        key.split(['-', '_', '.']).any(|own| own == word || own.strip_suffix('s') == Some(word))
+    };
+    let row = GUESSES.iter().find(|(words, _)| words.split(' ').any(has_word));
+    row.map(|(_, advice)| *advice)
+}
