@@ -98,6 +98,11 @@ fn root_settings_of_a_container_are_added_and_removed_and_probes_steer_its_traff
 }
 
 #[test]
+fn root_deploy_finds_the_project_names_its_releases_and_says_only_what_changes() {
+    with_cluster(1, 1, async |test| tell(test, "deploy", &[]).await);
+}
+
+#[test]
 fn root_a_stack_is_deployed_changed_pruned_and_removed() {
     story("stack");
 }

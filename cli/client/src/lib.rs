@@ -9,6 +9,7 @@
 //! * `args` defines what can be typed, `spec` turns flags into the API's objects, `commands` makes the requests, and
 //!   `render` turns the answers into text.
 //! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it.
+//! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
 //! * `archive` packs and unpacks the user's files.
 //! * `doctor` checks a machine without changing it. See docs/reference/doctor.md.
 //! * `install` sets up this machine, and `machine` sets up others over ssh. Neither keeps any state of its own. See

@@ -105,7 +105,7 @@ pub enum Pull {
 }
 
 /// How to build a service's image. Texts have the form of the flags of `shoal build`.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Build {
     /// An absolute path, or a URL.
     pub context: String,
@@ -138,6 +138,13 @@ pub struct Build {
     pub ssh: Vec<String>,
     /// The data of each secret, by id.
     pub secrets: Vec<(String, Vec<u8>)>,
+}
+
+impl Build {
+    /// Whether both give the same image, perhaps under other names.
+    pub fn is_like(&self, other: &Self) -> bool {
+        *self == Self { tags: self.tags.clone(), ..other.clone() }
+    }
 }
 
 /// Names the objects of one stack.

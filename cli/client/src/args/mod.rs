@@ -54,6 +54,14 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum Command {
+    /// Build and deploy the Compose file of this folder, as a stack
+    Deploy {
+        /// Name of the stack (default: $COMPOSE_PROJECT_NAME, the file's name key, or the name of its folder)
+        #[arg(short, long, value_name = "STACK")]
+        project_name: Option<String>,
+        #[command(flatten)]
+        args: stack::DeployArgs,
+    },
     /// Manage services
     #[command(visible_alias = "svc", subcommand)]
     Service(service::ServiceCommand),

@@ -9,7 +9,12 @@ use std::path::PathBuf;
 pub(crate) enum StackCommand {
     /// Create a stack from Compose files, or update it
     #[command(visible_alias = "up")]
-    Deploy(DeployArgs),
+    Deploy {
+        #[command(flatten)]
+        args: DeployArgs,
+        /// Name of the stack
+        stack: String,
+    },
     /// List stacks
     #[command(visible_alias = "list")]
     Ls {
@@ -64,6 +69,13 @@ pub(crate) enum StackCommand {
         /// Name of the stack
         stack: String,
     },
+    /// Print the end of the log of a version's builds
+    BuildLog {
+        /// Name of the stack
+        stack: String,
+        /// The version (default: the current one)
+        version: Option<u64>,
+    },
     /// Compare two versions of a stack
     Diff {
         /// Name of the stack
@@ -116,8 +128,15 @@ pub(crate) struct DecisionArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileFlags {
-    /// A Compose file, or - for standard input; later files override earlier ones
-    #[arg(short, long, required = true, value_delimiter = ',', value_name = "FILE")]
+    /// A Compose file, or - for standard input; later files override earlier ones (default: $COMPOSE_FILE, or compose.yaml and its override)
+    #[arg(
+        short,
+        long,
+        visible_short_alias = 'f',
+        alias = "file",
+        value_delimiter = ',',
+        value_name = "FILE"
+    )]
     pub(crate) compose_file: Vec<PathBuf>,
     /// Read variables from this file instead of the .env beside the first Compose file
     #[arg(long, value_name = "FILE")]
@@ -156,10 +175,14 @@ pub(crate) struct DeployArgs {
     /// promote` or `stack abort`
     #[arg(long, value_name = "PERCENT", value_parser = super::service::percent, conflicts_with = "plan")]
     pub(crate) canary: Option<u8>,
+    /// Print the log of each build while it runs, and not only if it fails
+    #[arg(long, conflicts_with = "quiet")]
+    pub(crate) verbose: bool,
+    /// What the history, events and alerts say about this release (default: the subject of the commit)
+    #[arg(short, long, value_name = "TEXT")]
+    pub(crate) message: Option<String>,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
-    /// Name of the stack
-    pub(crate) stack: String,
 }
 
 // What a deployment and a rollback have in common.

@@ -85,6 +85,30 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
     if style == "quiet" && !takes_stdout { print(&format!("{id}\n")) } else { Ok(()) }
 }
 
+/// Builds an image without printing anything. `hear` gets each message about the steps.
+pub(crate) async fn build_observed(
+    client: &Client,
+    args: &BuildArgs,
+    hear: &mut (dyn FnMut(&Message) + Send),
+) -> Result<()> {
+    let session = Session::open(client, args).await?;
+    let call = request(client, args)?.query(&session.query).repeated("cacheto", &session.cache_to);
+    let following = async move {
+        let mut messages = call.query(&[("steps", true)]).json_lines::<Message>().await?;
+        let mut result = None;
+        while let Some(reported) = messages.next().await {
+            let reported = reported.and_then(unless_error)?;
+            hear(&reported);
+            result = reported.aux.or(result);
+        }
+        Ok(result)
+    };
+    match session.during(following.boxed()).await? {
+        Some(Aux::Built { .. }) => Ok(()),
+        _ => Err(CliError::Protocol("the build ended without an image".to_owned())),
+    }
+}
+
 fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
     let hosts: Vec<_> = args.add_host.iter().map(|text| text.replacen('=', ":", 1)).collect();
     let security = args.security_opt.iter().map(|text| parse::security_option(text));

@@ -35,6 +35,7 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
 async fn on_daemon(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
+        Command::Deploy { project_name, args } => stack::deploy(client, &args, project_name).await,
         Command::Stack(command) => stack::dispatch(client, command).await,
         Command::Alert(command) => alert::dispatch(client, command).await,
         Command::Cert(command) => certificate::dispatch(client, command).await,

@@ -1,7 +1,7 @@
-//! `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
+//! `deploy` and `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
 
-use super::objects;
-use super::{files, images, rights, watch};
+use super::files::{self, Loaded};
+use super::{builds, images, release, rights, summary, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -16,32 +16,66 @@ use shoal_wire::v1::stack::{
     StackSecret, StackService,
 };
 
-pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
-    objects::check_name(&args.stack)?;
+/// Without `name`, the stack has the name that Compose would give the project.
+pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<String>) -> Result<()> {
     let options = DeployOptions { canary: args.canary, ..watch::options(&args.wait)? };
-    let (mut stack, file, foreign_files) = files::stack(&args.files, &args.stack)?;
+    let is_chosen_here = name.is_none() || args.files.compose_file.is_empty();
+    let Loaded { mut stack, file, names, folder, foreign_files } = files::stack(&args.files, name)?;
+    let name = stack.name.clone();
+    if is_chosen_here && !args.wait.quiet {
+        eprintln!("Stack {name}, from {}", names.join(" and "));
+    }
     if options.plan {
         print(&rights::of_stack(&stack, &foreign_files))?;
     }
     check_prune(&stack, &options)?;
     // Read first, so that a deployment that overtakes this one during its builds is not overwritten.
-    let follows = match watch::status(client, &args.stack).await {
+    let before = match watch::status(client, &name).await {
         Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => None,
-        status => status?.versions.pop().map(|version| version.deployment_id),
+        status => status?.versions.pop(),
     };
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
-    let built = images::build_all(client, args, &stack.services).await?;
+    let due = builds::due(client, args, &stack.services).await?;
+    // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
+    let (release, build_log) = if options.plan {
+        print(&builds::plan(&due))?;
+        Default::default()
+    } else {
+        let release = release::of_folder(&folder, args.message.as_deref());
+        (release, builds::run(client, args, &due).await?)
+    };
+    let built = images::Built { images: builds::images(&due), is_planned: options.plan };
     // The user's credentials may always be sent to the daemon that this client talks to.
     let credentials = |image: &str| registry::credentials(image).unwrap_or_default();
     images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built, credentials)
         .await?;
     let printed = std::mem::take(&mut stack.warnings);
     let objects = request(stack, args.with_registry_auth)?;
-    let request = DeployRequest { follows: follows.unwrap_or_default(), file, options, ..objects };
-    let answer = client.v1(&DEPLOY, &[&args.stack]).body(&request).send().await;
-    let mut deployed: Deployed = answer.map_err(refusal)?;
+    let follows = before.as_ref().map(|version| version.deployment_id.clone()).unwrap_or_default();
+    let request = DeployRequest { follows, file, options, release, build_log, ..objects };
+    let mut deployed = send(client, &name, request).await.map_err(refusal)?;
     drop_repeated(&mut deployed.warnings, &printed);
-    watch::report(client, &args.stack, deployed, &args.wait).await
+    images::name_unbuilt(&mut deployed.services);
+    let outcome = summary::Outcome::of(&deployed, before.map(|version| version.version));
+    watch::report(client, &name, deployed, &args.wait).await?;
+    summary::show(client, &name, &outcome, &args.wait).await
+}
+
+/// A daemon of 0.1.0 refuses the fields that it does not know, and has no code for that. It gets a version without a name.
+async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result<Deployed> {
+    let is_about_name = |message: &str| {
+        ["`Release`", "`BuildLog`"]
+            .iter()
+            .any(|field| message.contains(&format!("unknown field {field}")))
+    };
+    match client.v1(&DEPLOY, &[name]).body(&request).send().await {
+        Err(CliError::Daemon { message, .. }) if is_about_name(&message) => {
+            request.release = Default::default();
+            request.build_log.clear();
+            client.v1(&DEPLOY, &[name]).body(&request).send().await
+        }
+        answer => answer,
+    }
 }
 
 pub(super) fn check_prune(stack: &Stack, options: &DeployOptions) -> Result<()> {

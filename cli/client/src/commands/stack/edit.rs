@@ -36,7 +36,7 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     let warnings = std::mem::take(&mut stack.warnings);
     // Whoever changes one line does not expect a newer image in every other service.
     let services = &mut stack.services;
-    let built = BTreeSet::new();
+    let built = images::Built::default();
     images::pin_all(client, Resolve::Changed, services, &present, &built, |_| None).await?;
     let request = DeployRequest { follows, file, options, ..deploy::request(stack, false)? };
     let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;

@@ -1,11 +1,12 @@
 //! Gives the user's files and variables to the conversion.
 
-use super::objects::warn;
+use super::discovery;
+use super::objects::{check_name, warn};
 use crate::args::stack::{ConfigArgs, FileFlags};
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::repository;
-use shoal_compose::{self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Stack};
+use shoal_compose::{self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -14,54 +15,92 @@ use std::path::{Path, PathBuf};
 /// The stack name that `config` uses while it checks the files.
 const UNNAMED: &str = "stack";
 
-/// The stack, its resolved file without the data of secrets, and the files outside of its folder that were read because
-/// the Compose files name them.
-pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<(Stack, String, BTreeSet<PathBuf>)> {
-    let seen = RefCell::new(BTreeSet::new());
-    let read_and_note =
-        |path: &Path| read(path).inspect(|_| seen.borrow_mut().extend([real(path)]));
-    let mut input = Input { read: &read_and_note, ..input(flags)? };
-    input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.to_owned());
-    let project = compose::load(&input)?;
-    let stack = compose::convert(&project, name, true);
-    project.warnings().iter().for_each(warn);
-    let stack = stack?;
-    let first = input.dir.join(flags.compose_file.first().cloned().unwrap_or_default());
-    let folder = real(&first.with_file_name(""));
-    let named: Vec<_> =
-        flags.compose_file.iter().chain(&flags.env_file).map(|it| real(it)).collect();
-    let mut foreign = seen.take();
-    foreign.retain(|path| !path.starts_with(&folder) && !named.contains(path));
-    Ok((stack, project.to_yaml_without_secrets(), foreign))
+/// What the Compose files of a deployment come to.
+pub(super) struct Loaded {
+    pub(super) stack: Stack,
+    /// The resolved file, without the data of secrets.
+    pub(super) file: String,
+    /// The Compose files, as messages show them.
+    pub(super) names: Vec<String>,
+    /// The folder of the first of them.
+    pub(super) folder: PathBuf,
+    /// The files outside of that folder that were read because the Compose files name them.
+    pub(super) foreign_files: BTreeSet<PathBuf>,
 }
 
-fn real(path: &Path) -> PathBuf {
-    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+/// Reads the files. Without `name`, the stack has the name that Compose would give the project.
+pub(super) fn stack(flags: &FileFlags, name: Option<String>) -> Result<Loaded> {
+    let reader = Reader::default();
+    let read = |path: &Path| reader.read(path);
+    let mut input = input(flags, &read)?;
+    let files = choose_files(&mut input)?;
+    let mut input = Input { files: &files, ..input };
+    let (project, name) = load_named(&mut input, name)?;
+    if name.is_empty() {
+        return Err(CliError::refused(
+            "the name of the folder gives the stack no name: add `name:` to the file, or use --project-name",
+        ));
+    }
+    check_name(&name)?;
+    let stack = compose::convert(&project, &name, true);
+    project.warnings().iter().for_each(warn);
+    let stack = stack?;
+    let first = input.dir.join(files.first().cloned().unwrap_or_default());
+    let folder = real(&first.with_file_name(""));
+    let named: Vec<_> = files.iter().chain(&flags.env_file).map(|path| real(path)).collect();
+    let mut foreign_files: BTreeSet<_> =
+        reader.known.borrow().keys().map(|path| real(path)).collect();
+    foreign_files.retain(|path| !path.starts_with(&folder) && !named.contains(path));
+    let shown =
+        |path: &PathBuf| path.strip_prefix(&input.dir).unwrap_or(path).display().to_string();
+    let names = files.iter().map(shown).collect();
+    Ok(Loaded { stack, file: project.to_yaml_without_secrets(), names, folder, foreign_files })
 }
 
 pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
-    // The files may be loaded twice, but a pipe can be read only once.
-    let known = RefCell::new(BTreeMap::<PathBuf, Vec<u8>>::new());
-    let read_once = |path: &Path| -> io::Result<Vec<u8>> {
-        let before = known.borrow().get(path).cloned();
-        let bytes = before.map_or_else(|| read(path), Ok)?;
-        known.borrow_mut().insert(path.to_owned(), bytes.clone());
-        Ok(bytes)
-    };
-    let mut input =
-        Input { interpolate: !args.skip_interpolation, read: &read_once, ..input(&args.files)? };
-    let mut project = compose::load(&input)?;
-    if let Some(name) = project.implied_name() {
-        input.variables.insert(PROJECT_NAME.to_owned(), name);
-        project = compose::load(&input)?;
-    }
+    let reader = Reader::default();
+    let read = |path: &Path| reader.read(path);
+    let mut input = input(&args.files, &read)?;
+    let files = choose_files(&mut input)?;
+    let mut input = Input { files: &files, interpolate: !args.skip_interpolation, ..input };
+    let (project, _) = load_named(&mut input, None)?;
     let converted = (!args.skip_interpolation).then(|| compose::convert(&project, UNNAMED, false));
     project.warnings().iter().for_each(warn);
     converted.transpose()?;
     print(&project.to_yaml()?)
 }
 
-fn input(flags: &FileFlags) -> Result<Input<'_>> {
+/// The files that the user has named, or else those that Compose would find.
+fn choose_files(input: &mut Input<'_>) -> Result<Vec<PathBuf>> {
+    if !input.files.is_empty() {
+        return Ok(input.files.to_vec());
+    }
+    // The `.env` of the working directory may name files in another folder, and its variables are meant for those.
+    input.variables = compose::variables(input)?;
+    discovery::files(&input.dir, &input.variables)
+}
+
+/// The project and its name. The files may use that name as a variable, so they are loaded again once it is known.
+fn load_named<'a>(input: &mut Input<'a>, name: Option<String>) -> Result<(Project<'a>, String)> {
+    let name = match name {
+        Some(name) => {
+            check_name(&name)?;
+            name
+        }
+        None => compose::load(input)?.name(),
+    };
+    input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.clone());
+    Ok((compose::load(input)?, name))
+}
+
+fn real(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+fn input<'a>(
+    flags: &'a FileFlags,
+    read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+) -> Result<Input<'a>> {
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     Ok(Input {
@@ -71,9 +110,24 @@ fn input(flags: &FileFlags) -> Result<Input<'_>> {
         profiles: &flags.profile,
         variables: variables.collect(),
         interpolate: true,
-        read: &read,
+        read,
         check_link: &check_link,
     })
+}
+
+/// Remembers what it has read. The files may be loaded twice, but a pipe can be read only once.
+#[derive(Default)]
+struct Reader {
+    known: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
+}
+
+impl Reader {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let before = self.known.borrow().get(path).cloned();
+        let bytes = before.map_or_else(|| read(path), Ok)?;
+        self.known.borrow_mut().insert(path.to_owned(), bytes.clone());
+        Ok(bytes)
+    }
 }
 
 fn check_link(dir: &Path, file: &Path) -> io::Result<()> {

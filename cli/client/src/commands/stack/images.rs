@@ -1,56 +1,28 @@
-//! Decides which image each service of a stack runs: builds it, pins its name, or keeps the one that runs.
+//! Decides which image each service of a stack runs: pins its name, or keeps the one that runs.
 
 use crate::args::build::BuildArgs;
-use crate::args::stack::{DeployArgs, Resolve};
+use crate::args::stack::Resolve;
 use crate::client::{AuthConfig, Client};
-use crate::commands::build::build;
 use crate::commands::pin::Pin;
-use crate::commands::{print, registry};
+use crate::commands::registry;
 use crate::connection::config::variable;
 use crate::error::{CliError, Result};
 use futures_util::future;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::reference::Reference;
 use shoal_wire::docker::service as docker;
+use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::docker::value::{Labels, Ulimit};
 use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::plan::ServicePlan;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Builds what has to be built, each image once. Returns their names.
-pub(super) async fn build_all(
-    client: &Client,
-    args: &DeployArgs,
-    services: &[Service],
-) -> Result<BTreeSet<String>> {
-    let mut built = BTreeMap::<&str, &Build>::new();
-    for service in services.iter().filter(|_| !args.no_build) {
-        let (Some(wanted), image) = (&service.build, service.image()) else { continue };
-        let failed = |why: &str| {
-            CliError::Refused(format!("{}: failed to build `{image}`: {why}", service.place))
-        };
-        match built.get(image) {
-            Some(other) if *other == wanted => continue,
-            Some(_) => return Err(failed("another service builds something else under this name")),
-            None if args.build
-                || service.pull == Some(Pull::Build)
-                || !exists(client, image).await => {}
-            None => continue,
-        }
-        built.insert(image, wanted);
-        if args.wait.plan {
-            print(&format!(
-                "image {image}: build; if the result is new, its tasks are replaced too\n"
-            ))?;
-            continue;
-        }
-        print(&format!("Building image {image}\n"))?;
-        let outcome = build(client, &arguments(wanted, args.wait.quiet)).await;
-        outcome.map_err(|error| failed(&error.text().unwrap_or_default()))?;
-    }
-    Ok(built.into_keys().map(str::to_owned).collect())
-}
+/// The digest that a plan gives an image which is yet to be built.
+const UNBUILT_DIGEST: &str =
+    "sha256:0000000000000000000000000000000000000000000000000000000000000000";
 
-async fn exists(client: &Client, image: &str) -> bool {
+/// Whether the cluster or a registry has an image of this name.
+pub(super) async fn exists(client: &Client, image: &str) -> bool {
     let Ok(reference) = Reference::parse(image) else { return true };
     let call = client.get(&["distribution", &reference.familiar(), "json"]);
     let found = call.registry_auth(registry::credentials(image).unwrap_or_default()).send().await;
@@ -59,7 +31,7 @@ async fn exists(client: &Client, image: &str) -> bool {
 }
 
 /// A build of a Compose file as one of `shoal build`, whose environment variables apply to it too.
-pub(super) fn arguments(build: &Build, quiet: bool) -> BuildArgs {
+pub(super) fn arguments(build: &Build) -> BuildArgs {
     let pairs = |all: &Labels| all.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let ulimit = |Ulimit { name, soft, hard }: &Ulimit| format!("{name}={soft}:{hard}");
     let usual = variable("DOCKER_DEFAULT_PLATFORM").filter(|_| build.platforms.is_empty());
@@ -88,9 +60,16 @@ pub(super) fn arguments(build: &Build, quiet: bool) -> BuildArgs {
         sbom: build.sbom.clone(),
         ssh: build.ssh.clone(),
         given_secrets: build.secrets.clone(),
-        progress: if quiet { Some("none".to_owned()) } else { variable("BUILDKIT_PROGRESS") },
         ..BuildArgs::default()
     }
+}
+
+/// The images that a deployment builds, by their names.
+#[derive(Default)]
+pub(super) struct Built {
+    pub(super) images: BTreeSet<String>,
+    /// They are not built yet. Each gets a digest that no task has, so that the plan shows what a new image would do.
+    pub(super) is_planned: bool,
 }
 
 /// Pins the images in the specs. `present` has the services of the cluster.
@@ -99,7 +78,7 @@ pub(super) async fn pin_all(
     resolve: Resolve,
     services: &mut [Service],
     present: &[docker::Service],
-    built: &BTreeSet<String>,
+    built: &Built,
     credentials: fn(&str) -> Option<AuthConfig>,
 ) -> Result<()> {
     let same_name = |service: &Service| {
@@ -108,7 +87,7 @@ pub(super) async fn pin_all(
         is_pin_of(&task.container_spec.image, service.image()).then_some(task)
     };
     let asks = |service: &Service| match (resolve, service.pull) {
-        _ if built.contains(service.image()) => true,
+        _ if built.images.contains(service.image()) => !built.is_planned,
         (Resolve::Never, _) => false,
         (_, Some(Pull::Always)) => true,
         (Resolve::Changed, _) | (_, Some(Pull::Missing)) => same_name(service).is_none(),
@@ -125,6 +104,12 @@ pub(super) async fn pin_all(
     });
     let pins: BTreeMap<_, _> = future::try_join_all(asked).await?.into_iter().collect();
     for service in services {
+        if built.is_planned && built.images.contains(service.image()) {
+            let running = same_name(service).and_then(|task| task.placement.clone());
+            let image = format!("{}@{UNBUILT_DIGEST}", service.image());
+            set_image(service, image, running.unwrap_or_default().platforms);
+            continue;
+        }
         let pin = pins.get(service.image()).and_then(Option::as_ref).filter(|_| asks(service));
         // A registry that does not answer must not replace any task.
         let (image, platforms) = match (pin, same_name(service)) {
@@ -135,14 +120,28 @@ pub(super) async fn pin_all(
             }
             (None, None) => continue,
         };
-        let task = &mut service.spec.task_template;
-        task.container_spec.image = image;
-        let placement = task.placement.get_or_insert_default();
-        if placement.platforms.is_empty() {
-            placement.platforms = platforms;
-        }
+        set_image(service, image, platforms);
     }
     Ok(())
+}
+
+fn set_image(service: &mut Service, image: String, platforms: Vec<Platform>) {
+    let task = &mut service.spec.task_template;
+    task.container_spec.image = image;
+    let placement = task.placement.get_or_insert_default();
+    if placement.platforms.is_empty() {
+        placement.platforms = platforms;
+    }
+}
+
+/// Puts words in the place of the digests that stand for builds.
+pub(super) fn name_unbuilt(plans: &mut [ServicePlan]) {
+    for change in plans.iter_mut().flat_map(|plan| &mut plan.changes) {
+        let image = change.new.as_str().and_then(|text| text.split_once('@'));
+        if let Some((name, UNBUILT_DIGEST)) = image {
+            change.new = format!("a new build of {name}").into();
+        }
+    }
 }
 
 /// Whether `running` is `name`, with or without a digest.

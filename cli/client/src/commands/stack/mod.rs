@@ -2,18 +2,24 @@
 //! and keeps its versions.
 
 mod board;
+mod build_log;
+mod builds;
 mod decision;
 mod deploy;
+mod discovery;
 mod edit;
 mod files;
 mod images;
 mod objects;
 mod outcome;
+mod release;
 mod remove;
 mod rights;
+mod summary;
 mod versions;
 mod watch;
 
+pub(super) use deploy::deploy;
 pub(crate) use edit::deploy_edit;
 pub(super) use files::config;
 
@@ -30,7 +36,7 @@ use std::collections::BTreeMap;
 
 pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<()> {
     match command {
-        StackCommand::Deploy(args) => deploy::deploy(client, &args).await,
+        StackCommand::Deploy { args, stack } => deploy(client, &args, Some(stack)).await,
         StackCommand::Config(args) => config(&args),
         StackCommand::Ls { format } => ls(client, format.as_deref()).await,
         StackCommand::Ps { list, no_resolve, stack } => {
@@ -57,6 +63,9 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
         }
         StackCommand::History { format, stack, .. } => {
             versions::history(client, &stack, format.as_deref()).await
+        }
+        StackCommand::BuildLog { stack, version } => {
+            versions::build_log(client, &stack, version).await
         }
         StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
         StackCommand::Rollback { to, restore_secrets, wait, stack } => {

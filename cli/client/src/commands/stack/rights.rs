@@ -33,7 +33,7 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Stri
         let rights = of_service(service.spec.clone());
         lines.extend(rights.iter().map(|right| format!("service {}: {right}", service.name)));
         if let Some(build) = &service.build {
-            let rights = of_build(&images::arguments(build, false));
+            let rights = of_build(&images::arguments(build));
             lines.extend(
                 rights.iter().map(|right| format!("build of {}: {right}", service.image())),
             );

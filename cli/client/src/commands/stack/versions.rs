@@ -1,22 +1,31 @@
-//! `stack history`, `stack diff`, `stack rollback` and `stack wait`.
+//! `stack history`, `stack build-log`, `stack diff`, `stack rollback` and `stack wait`.
 
-use super::{outcome, watch};
+use super::{outcome, release, summary, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::local_time;
+use crate::render::human;
 use crate::render::list::{self, ListStyle};
 use crate::wait::retry;
 use serde::Serialize;
 use shoal_model::Timestamp;
 use shoal_model::error::escaped;
-use shoal_wire::v1::stack::{CONTENT, ContentQuery, ROLL_BACK, RollbackRequest, StackContent};
+use shoal_wire::v1::stack::{
+    BUILD_LOG, CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
+    StackStatus, StackVersion,
+};
 use similar::TextDiff;
 use std::time::Duration;
 
 /// After this long, a comparison settles for a longer diff than the shortest.
 const DIFF_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A summary names at most so many services, and counts more.
+const NAMED_SERVICES_MAX: usize = 3;
+/// The table cuts a longer message. `--format` shows all of it.
+const MESSAGE_CHARS_MAX: usize = 50;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -26,33 +35,101 @@ struct Row {
     author: String,
     state: &'static str,
     note: String,
+    commit: String,
+    branch: String,
+    message: String,
 }
 
 pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) -> Result<()> {
     let status = watch::status(client, stack).await?;
-    let rows = status.versions.iter().cloned().map(|version| Row {
-        state: outcome::state_word(&status, &version),
-        version: version.version,
-        created_at: Timestamp::from_rfc3339(&version.created_at)
-            .map(|at| local_time::rfc3339(at, false)),
-        author: version.author.unwrap_or_default(),
-        note: version.restores.map(|number| format!("rollback to {number}")).unwrap_or_default(),
-    });
+    let mut rows = Vec::new();
+    let mut before: Option<StackContent> = None;
+    for version in &status.versions {
+        // A deployment may push the oldest version out meanwhile.
+        let content = content(client, stack, version.version).await.ok();
+        let changes =
+            before.as_ref().zip(content.as_ref()).map(|(old, new)| changes(stack, old, new));
+        let mut row = row(&status, version, changes);
+        if format.is_none() {
+            row.message = human::ellipsis(&row.message, MESSAGE_CHARS_MAX);
+        }
+        rows.push(row);
+        before = content;
+    }
     let columns = [
         ("VERSION", "Version"),
         ("CREATED AT", "CreatedAt"),
         ("AUTHOR", "Author"),
         ("STATE", "State"),
+        ("COMMIT", "Commit"),
+        ("BRANCH", "Branch"),
+        ("MESSAGE", "Message"),
         ("NOTE", "Note"),
     ];
-    let rows = list::rows(rows.filter_map(|row| serde_json::to_value(row).ok()));
+    let rows = list::rows(rows.into_iter().filter_map(|row| serde_json::to_value(row).ok()));
     print(&list::render(&rows, &columns, &[], &ListStyle { format, quiet: None })?)
 }
 
-/// The resolved file, and below it as comments what the file does not say: the digests, and the versions of data.
+fn row(status: &StackStatus, version: &StackVersion, changes: Option<String>) -> Row {
+    let release = release::of_version(version);
+    let rollback = version.restores.map(|number| format!("rollback to {number}"));
+    Row {
+        version: version.version,
+        created_at: Timestamp::from_rfc3339(&version.created_at)
+            .map(|at| local_time::rfc3339(at, false)),
+        author: version.author.clone().unwrap_or_default(),
+        state: outcome::state_word(status, version),
+        note: rollback.or(changes).unwrap_or_default(),
+        commit: release.short_commit(),
+        branch: release.branch,
+        message: release.message,
+    }
+}
+
+/// What differs between two versions, in a few words: `new code in web, worker; changed file`.
+fn changes(stack: &str, old: &StackContent, new: &StackContent) -> String {
+    let prefix = format!("{stack}_");
+    let renewed = new
+        .images
+        .iter()
+        .filter(|(name, image)| old.images.get(*name).is_some_and(|old| old != *image));
+    let names: Vec<_> =
+        renewed.map(|(name, _)| name.strip_prefix(&prefix).unwrap_or(name)).collect();
+    let services = match names.len() {
+        0..=NAMED_SERVICES_MAX => names.join(", "),
+        count => format!("{count} services"),
+    };
+    let code = format!("new code in {services}");
+    let parts = [
+        (!names.is_empty(), code.as_str()),
+        (old.file != new.file, "changed file"),
+        (old.secrets != new.secrets, "changed secrets"),
+        (old.configs != new.configs, "changed configs"),
+    ];
+    let parts = parts.into_iter().filter_map(|(differs, words)| differs.then_some(words));
+    escaped(&parts.collect::<Vec<_>>().join("; "))
+}
+
+pub(super) async fn build_log(client: &Client, stack: &str, version: Option<u64>) -> Result<()> {
+    let current = watch::status(client, stack).await?.versions.pop().unwrap_or_default();
+    let version = version.unwrap_or(current.version);
+    let log = client.v1(&BUILD_LOG, &[stack]).query(&ContentQuery { version }).send().await?;
+    if log.text.is_empty() {
+        eprintln!("Version {version} of stack {stack} has no log of a build.");
+    }
+    print(&log.text.lines().map(|line| escaped(line) + "\n").collect::<String>())
+}
+
+async fn content(client: &Client, stack: &str, version: u64) -> Result<StackContent> {
+    client.v1(&CONTENT, &[stack]).query(&ContentQuery { version }).send().await
+}
+
 pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<String> {
-    let asked = client.v1(&CONTENT, &[stack]).query(&ContentQuery { version });
-    let StackContent { file, images, secrets, configs } = asked.send().await?;
+    Ok(as_text(content(client, stack, version).await?))
+}
+
+/// The resolved file, and below it as comments what the file does not say: the digests, and the versions of data.
+fn as_text(StackContent { file, images, secrets, configs }: StackContent) -> String {
     let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
     let files = [("secret", secrets), ("config", configs)].into_iter().flat_map(|(kind, all)| {
         all.into_iter().map(move |(name, version)| match version {
@@ -61,7 +138,13 @@ pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<S
         })
     });
     let lines = file.lines().map(str::to_owned).chain(images).chain(files);
-    Ok(lines.map(|line| escaped(&line) + "\n").collect())
+    lines.map(|line| escaped(&line) + "\n").collect()
+}
+
+/// The number of a version, with its release if the version is among `versions`.
+fn title(versions: &[StackVersion], number: u64) -> String {
+    let version = versions.iter().find(|version| version.version == number);
+    release::title(number, &version.map(release::of_version).unwrap_or_default())
 }
 
 pub(super) async fn diff(
@@ -78,11 +161,20 @@ pub(super) async fn diff(
             "stack `{stack}` has no version before {to}: `shoal stack history --show {to} {stack}` prints that one"
         ))
     })?;
-    let old = text(client, stack, from).await?;
-    let new = text(client, stack, to).await?;
+    let old = content(client, stack, from).await?;
+    let new = content(client, stack, to).await?;
+    let changes = changes(stack, &old, &new);
+    let changes = if changes.is_empty() {
+        "no difference in the file, the code or the secrets"
+    } else {
+        &changes
+    };
+    print(&format!("From version {from} to {to}: {changes}\n"))?;
+    let old = as_text(old);
+    let new = as_text(new);
     let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(old.as_str(), new.as_str());
-    let from = format!("{stack} version {from}");
-    let to = format!("{stack} version {to}");
+    let from = format!("{stack} {}", title(&versions, from));
+    let to = format!("{stack} {}", title(&versions, to));
     print(&diff.unified_diff().header(&from, &to).to_string())
 }
 
@@ -94,16 +186,20 @@ pub(super) async fn roll_back(
     flags: &WaitFlags,
 ) -> Result<()> {
     let request = RollbackRequest { to, restore_secrets, options: watch::options(flags)? };
+    let versions = watch::status(client, stack).await?.versions;
     let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
-    if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
-        print(&format!("Rolling back stack {stack} to version {number}\n"))?;
+    if let Some(number) = deployed.restores {
+        let verb = if flags.plan { "This would roll back" } else { "Rolling back" };
+        print(&format!("{verb} stack {stack} to {}\n", title(&versions, number)))?;
     }
-    watch::report(client, stack, deployed, flags).await
+    let outcome = summary::Outcome::of(&deployed, versions.last().map(|version| version.version));
+    watch::report(client, stack, deployed, flags).await?;
+    summary::show(client, stack, &outcome, flags).await
 }
 
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
     let status = retry(client, || watch::status(client, stack)).await?;
-    let id =
-        status.versions.last().map(|version| version.deployment_id.as_str()).unwrap_or_default();
-    watch::follow(client, stack, id, false, quiet).await
+    let deployment_id = status.versions.last().cloned().unwrap_or_default().deployment_id;
+    let deployed = Deployed { deployment_id, ..Deployed::default() };
+    watch::follow(client, stack, &deployed, false, quiet).await
 }

@@ -50,7 +50,7 @@ pub(super) async fn report(
         return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
     }
     let detach = super::objects::detaches(flags.detach);
-    follow(client, stack, &deployed.deployment_id, detach, flags.quiet).await
+    follow(client, stack, &deployed, detach, flags.quiet).await
 }
 
 fn describe(change: &ObjectChange, is_plan: bool) -> String {
@@ -73,19 +73,22 @@ fn describe(change: &ObjectChange, is_plan: bool) -> String {
 pub(super) async fn follow(
     client: &Client,
     stack: &str,
-    deployment_id: &str,
+    deployed: &Deployed,
     detach: bool,
     quiet: bool,
 ) -> Result<()> {
     let board = Board::new(quiet || detach);
     let (seen, pruned) = Default::default();
-    let mut watcher = Watcher { client, stack, detach, quiet, board, seen, pruned };
+    let Deployed { deployment_id, unchanged, .. } = deployed;
+    let mut watcher = Watcher { client, stack, unchanged, detach, quiet, board, seen, pruned };
     converge::until_interrupted(watcher.run(deployment_id), &format!("stack wait {stack}")).await
 }
 
 struct Watcher<'a> {
     client: &'a Client,
     stack: &'a str,
+    /// The services that the deployment leaves as they are. They are mentioned only if they are in trouble.
+    unchanged: &'a [String],
     detach: bool,
     quiet: bool,
     board: Board,
@@ -176,6 +179,7 @@ impl Watcher<'_> {
         self.pruned = status.pruned.len();
         // Services that are still on their way come first: the terminal may have no room for all.
         let mut rows: Vec<_> = status.services.iter().filter(|_| self.board.is_live).collect();
+        rows.retain(|row| row.stage != Stage::Converged || !self.unchanged.contains(&row.name));
         rows.sort_by_key(|service| service.stage == Stage::Converged);
         let rows = rows
             .iter()
@@ -187,7 +191,8 @@ impl Watcher<'_> {
     async fn show_service(&mut self, service: &ServiceStatus) -> Result<()> {
         let name = &service.name;
         let id = service.id.as_deref().unwrap_or_default();
-        if !self.seen.contains_key(name) {
+        let is_changed = !self.unchanged.contains(name);
+        if is_changed && !self.seen.contains_key(name) {
             self.board.clear();
             let update = service.existed.then(|| format!("Updating service {name} (id: {id})\n"));
             print(&update.unwrap_or_else(|| format!("Creating service {name}\n")))?;
@@ -213,7 +218,7 @@ impl Watcher<'_> {
             }
         }
         if service.stage == Stage::Converged {
-            let is_silent = self.quiet || self.board.is_live;
+            let is_silent = self.quiet || self.board.is_live || !is_changed;
             spread::await_second_copy(self.client, name, is_silent).await;
             if !is_silent {
                 eprintln!("verify: Service {name} converged");

@@ -1,0 +1,81 @@
+//! The log of one build of a deployment: its end, without the build's secrets.
+
+use shoal_model::release::log_tail;
+use std::cmp::Reverse;
+
+/// How much of a log is at hand to be printed if the build fails.
+const BYTES_MAX: usize = 1 << 20;
+/// A shorter part of a secret is taken for ordinary text.
+const PART_BYTES_MIN: usize = 8;
+const MASK: &str = "[secret]";
+
+pub(super) struct BuildLog {
+    /// The longest come first, so that no rest of one is left over.
+    secrets: Vec<String>,
+    text: String,
+}
+
+impl BuildLog {
+    /// A log that hides these secrets. Of one that is a whole file, it also hides each line and each value.
+    pub(super) fn new<'a>(secrets: impl Iterator<Item = &'a [u8]>) -> Self {
+        let mut hidden = Vec::new();
+        for secret in secrets.map(String::from_utf8_lossy) {
+            let words =
+                secret.split(|letter: char| letter.is_whitespace() || "=:@\"',".contains(letter));
+            let parts = secret.lines().map(str::trim).chain(words);
+            hidden.extend(parts.filter(|part| part.len() >= PART_BYTES_MIN).map(str::to_owned));
+            hidden.push(secret.trim().to_owned());
+        }
+        hidden.retain(|part| !part.is_empty());
+        hidden.sort_by_key(|part| Reverse(part.len()));
+        Self { secrets: hidden, text: String::new() }
+    }
+
+    /// Adds whole lines, and returns them as they may be shown.
+    pub(super) fn add(&mut self, lines: &str) -> String {
+        let lines = self.masked(lines);
+        self.text.push_str(&lines);
+        if self.text.len() > 2 * BYTES_MAX {
+            self.text = self.whole();
+        }
+        lines
+    }
+
+    /// The text without secrets and without colours.
+    pub(super) fn masked(&self, text: &str) -> String {
+        let plain = without_colours(text);
+        self.secrets.iter().fold(plain, |text, secret| text.replace(secret, MASK))
+    }
+
+    /// All that is at hand.
+    pub(super) fn whole(&self) -> String {
+        self.tail(BYTES_MAX)
+    }
+
+    pub(super) fn tail(&self, bytes_max: usize) -> String {
+        log_tail(&self.text, bytes_max)
+    }
+}
+
+fn without_colours(text: &str) -> String {
+    let mut pieces = text.split("\x1b[");
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |plain, piece| {
+        let rest = piece
+            .trim_start_matches(|letter: char| letter.is_ascii_digit() || ";?".contains(letter));
+        plain + rest.strip_prefix(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(rest)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_has_neither_a_secret_nor_a_value_from_one() {
+        let secrets: [&[u8]; 2] = [b"pin\n", b"user=ann\ntoken=0123456789\n"];
+        let mut log = BuildLog::new(secrets.into_iter());
+        log.add("#1 \x1b[1;31mpin\x1b[0m\n#1 token=0123456789\n#1 Bearer 0123456789 for ann\n");
+        assert_eq!(log.whole(), "#1 [secret]\n#1 [secret]\n#1 Bearer [secret] for ann\n");
+    }
+}

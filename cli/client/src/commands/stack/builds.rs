@@ -1,0 +1,194 @@
+//! Builds the images of a stack, equal ones once. A build that succeeds takes two lines, and one that fails shows its log.
+
+use super::board::Board;
+use super::build_log::BuildLog;
+use super::images::{arguments, exists};
+use crate::args::stack::DeployArgs;
+use crate::client::Client;
+use crate::commands::build::build_observed;
+use crate::commands::print;
+use crate::connection::config::variable;
+use crate::error::{CliError, Result};
+use crate::render::build_steps::Steps;
+use shoal_compose::{Build, Pull, Service};
+use shoal_model::error::printable;
+use shoal_model::release::BUILD_LOG_BYTES_MAX;
+use shoal_wire::docker::progress::{Message, StepEvent};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// Without a terminal, a long build says this often where it is, so that nobody takes it for stuck.
+const SIGN_OF_LIFE_PERIOD: Duration = Duration::from_secs(30);
+const LINE_CHARS_MAX: usize = 200;
+
+/// One build, for all services that want its result.
+pub(super) struct DueBuild {
+    /// Where the first of them is declared.
+    place: String,
+    /// The images of those services. The build's tags include them.
+    images: Vec<String>,
+    build: Build,
+}
+
+/// The builds that this deployment needs.
+pub(super) async fn due(
+    client: &Client,
+    args: &DeployArgs,
+    services: &[Service],
+) -> Result<Vec<DueBuild>> {
+    let mut due = Vec::<DueBuild>::new();
+    let mut skipped = BTreeSet::new();
+    for service in services.iter().filter(|_| !args.no_build) {
+        let (Some(wanted), image) = (&service.build, service.image().to_owned()) else { continue };
+        match due.iter().find(|other| other.images.contains(&image)) {
+            Some(other) if other.build.is_like(wanted) => continue,
+            Some(_) => {
+                let why = "another service builds something else under this name";
+                return Err(failed(&service.place, &image, why));
+            }
+            None if args.build || service.pull == Some(Pull::Build) => {}
+            None if !exists(client, &image).await => {}
+            None => {
+                skipped.insert(image);
+                continue;
+            }
+        }
+        match due.iter_mut().find(|other| other.build.is_like(wanted)) {
+            Some(other) => {
+                other.images.push(image);
+                other.build.tags.extend(wanted.tags.iter().cloned());
+            }
+            None => {
+                let place = service.place.clone();
+                due.push(DueBuild { place, images: vec![image], build: wanted.clone() });
+            }
+        }
+    }
+    for image in skipped.difference(&images(&due)).filter(|_| !args.wait.quiet) {
+        eprintln!(
+            "Image {image} exists, so it is not built: add --build to build it from today's code"
+        );
+    }
+    Ok(due)
+}
+
+/// The names of the services' images that the builds make.
+pub(super) fn images(due: &[DueBuild]) -> BTreeSet<String> {
+    due.iter().flat_map(|build| build.images.iter().cloned()).collect()
+}
+
+/// The lines of a plan about the builds.
+pub(super) fn plan(due: &[DueBuild]) -> String {
+    let line = |due: &DueBuild| {
+        format!(
+            "image {}: build; this plan assumes that the result is new\n",
+            due.images.join(", ")
+        )
+    };
+    due.iter().map(line).collect()
+}
+
+/// Runs the builds, and returns the ends of their logs.
+pub(super) async fn run(client: &Client, args: &DeployArgs, due: &[DueBuild]) -> Result<String> {
+    let mut logs = String::new();
+    let asks_for_log = variable("BUILDKIT_PROGRESS").is_some_and(|style| style == "plain");
+    let is_verbose = args.verbose || (asks_for_log && !args.wait.quiet);
+    for DueBuild { place, images, build } in due {
+        let names = images.join(", ");
+        let heading = format!("Building image {names}\n");
+        print(&heading)?;
+        let mut watcher = Watcher::new(build, is_verbose, args.wait.quiet);
+        let outcome =
+            build_observed(client, &arguments(build), &mut |message| watcher.hear(message)).await;
+        let seconds = watcher.start.elapsed().as_secs_f64();
+        let log = watcher.end();
+        if let Err(error) = outcome {
+            if !is_verbose {
+                eprint!("{}", log.whole());
+            }
+            return Err(failed(place, &names, &log.masked(&error.text().unwrap_or_default())));
+        }
+        if !args.wait.quiet {
+            eprintln!("Built in {seconds:.1}s");
+        }
+        logs += &heading;
+        logs += &log.tail((BUILD_LOG_BYTES_MAX / due.len()).saturating_sub(heading.len()));
+    }
+    Ok(logs)
+}
+
+fn failed(place: &str, image: &str, why: &str) -> CliError {
+    CliError::Refused(format!("{place}: failed to build `{image}`: {why}"))
+}
+
+/// Keeps the log of a running build, and shows where the build is.
+struct Watcher {
+    start: Instant,
+    steps: Steps,
+    log: BuildLog,
+    is_verbose: bool,
+    board: Board,
+    /// The titles of the steps that run, by their numbers.
+    running: BTreeMap<usize, String>,
+    last_line: String,
+    /// When the next sign of life is due, if any is wanted.
+    sign_at: Option<Duration>,
+}
+
+impl Watcher {
+    fn new(build: &Build, is_verbose: bool, is_quiet: bool) -> Self {
+        let board = Board::new(is_verbose || is_quiet);
+        let is_silent = !is_verbose && !is_quiet && !board.is_live;
+        Self {
+            start: Instant::now(),
+            steps: Steps::default(),
+            log: BuildLog::new(build.secrets.iter().map(|(_, data)| data.as_slice())),
+            is_verbose,
+            board,
+            running: BTreeMap::new(),
+            last_line: String::new(),
+            sign_at: is_silent.then_some(SIGN_OF_LIFE_PERIOD),
+        }
+    }
+
+    fn hear(&mut self, message: &Message) {
+        let now = self.start.elapsed();
+        self.steps.hear(message, now);
+        let lines = self.steps.draw(now);
+        self.keep(&lines);
+        match &message.step {
+            Some((number, StepEvent::Started { of, instruction })) => {
+                let title = format!("[{number}/{of}] {}", self.log.masked(instruction));
+                self.running.insert(*number, printable(&title, LINE_CHARS_MAX));
+            }
+            Some((number, StepEvent::Finished)) => drop(self.running.remove(number)),
+            _ => {}
+        }
+        let rows = self.running.values().chain([&self.last_line]);
+        let text: String = rows.map(|row| format!("  {row}\n")).collect();
+        self.board.draw(&text);
+        if self.sign_at.is_some_and(|at| now >= at)
+            && let Some(title) = self.running.values().next()
+        {
+            eprintln!("Still building after {}s: {title}", now.as_secs());
+            self.sign_at = Some(now + SIGN_OF_LIFE_PERIOD);
+        }
+    }
+
+    fn keep(&mut self, lines: &str) {
+        let lines = self.log.add(lines);
+        if let Some(line) = lines.lines().next_back() {
+            self.last_line = printable(line, LINE_CHARS_MAX);
+        }
+        if self.is_verbose {
+            eprint!("{lines}");
+        }
+    }
+
+    fn end(mut self) -> BuildLog {
+        self.board.clear();
+        let lines = std::mem::take(&mut self.steps).end(self.start.elapsed());
+        self.keep(&lines);
+        self.log
+    }
+}

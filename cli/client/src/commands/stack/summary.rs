@@ -1,0 +1,97 @@
+//! The last lines of a deployment that has completed: which version runs now, and at which addresses.
+
+use super::{objects, release, watch};
+use crate::args::stack::WaitFlags;
+use crate::client::Client;
+use crate::commands::{filtered, print};
+use crate::error::Result;
+use shoal_model::error::escaped;
+use shoal_wire::docker::route::RouteTls;
+use shoal_wire::docker::service::Service;
+use shoal_wire::v1::route::{ROUTES, RouteStatus, RoutesQuery};
+use shoal_wire::v1::stack::{Deployed, DeploymentState, StackStatus};
+
+/// What the leader has answered to a deployment.
+pub(super) struct Outcome {
+    deployment_id: String,
+    /// Whether the stack keeps its version, and its networks, secrets and configs.
+    is_repeated: bool,
+    unchanged_services: usize,
+}
+
+impl Outcome {
+    /// `before` is the number of the version that the stack had.
+    pub(super) fn of(deployed: &Deployed, before: Option<u64>) -> Self {
+        Self {
+            deployment_id: deployed.deployment_id.clone(),
+            is_repeated: before == Some(deployed.version) && deployed.changes.is_empty(),
+            unchanged_services: deployed.unchanged.len(),
+        }
+    }
+}
+
+/// Prints the lines, if the deployment has completed. It has succeeded by then, so a question that fails only shortens them.
+pub(super) async fn show(
+    client: &Client,
+    stack: &str,
+    outcome: &Outcome,
+    flags: &WaitFlags,
+) -> Result<()> {
+    if flags.plan || flags.quiet || objects::detaches(flags.detach) {
+        return Ok(());
+    }
+    let status = watch::status(client, stack).await.unwrap_or_default();
+    let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
+    let addresses = addresses(client, stack).await.unwrap_or_default();
+    let lines = addresses.iter().map(|line| format!("  {}\n", escaped(line)));
+    print(&format!("{heading}\n{}", lines.collect::<String>()))
+}
+
+fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<String> {
+    let version = status.versions.last().filter(|version| {
+        version.deployment_id == outcome.deployment_id
+            && version.state == DeploymentState::Completed
+    })?;
+    let title = release::title(version.version, &release::of_version(version));
+    let all = status.services.len();
+    let changed = all.saturating_sub(outcome.unchanged_services);
+    Some(if changed == 0 && outcome.is_repeated && status.pruned.is_empty() {
+        format!("Nothing has changed: stack {stack} runs {title}")
+    } else {
+        format!("Stack {stack} runs {title}; changed services: {changed} of {all}")
+    })
+}
+
+/// The addresses of the stack's routes. If it has none, its published ports.
+async fn addresses(client: &Client, stack: &str) -> Result<Vec<String>> {
+    let call = filtered(client.get(&["services"]), &[format!("label={}", objects::label(stack))])?;
+    let services: Vec<Service> = call.json().await?;
+    let routes = client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send().await?;
+    let is_own = |route: &&RouteStatus| {
+        !route.closed && services.iter().any(|service| service.id == route.service_id)
+    };
+    let urls: Vec<_> = routes.iter().filter(is_own).map(url).collect();
+    if !urls.is_empty() {
+        return Ok(urls);
+    }
+    let mut ports = Vec::new();
+    for service in &services {
+        let published = service.endpoint.ports.iter().filter(|port| port.published_port != 0);
+        ports.extend(published.map(|port| {
+            format!("port {}/{} leads to {}", port.published_port, port.protocol, service.spec.name)
+        }));
+    }
+    ports.sort();
+    Ok(ports)
+}
+
+fn url(route: &RouteStatus) -> String {
+    let scheme = if route.spec.tls == RouteTls::Off { "http" } else { "https" };
+    let state = route.certificate.as_ref().map(|certificate| certificate.state.as_str());
+    match state.filter(|state| !["valid", "renewing"].contains(state)) {
+        Some(state) => {
+            format!("{scheme}://{}  (its certificate is {state}: see `shoal cert ls`)", route.name)
+        }
+        None => format!("{scheme}://{}", route.name),
+    }
+}

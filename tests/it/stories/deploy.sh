@@ -1,0 +1,103 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+# `shoal deploy` finds a project, gives each release a name, and says only what changes.
+. "${0%/*}/prelude.sh"
+
+nsenter --net="$NETNS/manager1" python3 "$(realpath "${0%/*}")/alert_receiver.py" >server.err 2>&1 8>&- 9<&- &
+receiver=$!
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || cat "$said" >&2; kill $receiver; exit $failed' EXIT
+top=$PWD said=$PWD/said
+unset GITHUB_HEAD_REF GITHUB_REF_NAME GITHUB_SHA
+export GIT_CONFIG_GLOBAL=/dev/null TOKEN=hunter2-hunter2
+commit() { git add -A; git -c user.name=Ann -c user.email=ann@example.com commit -qm "$1"; }
+deploy() { shoal deploy "$@" >"$said" 2>&1; }
+newest() { shoal stack history --format "$1" myshop | tail -n 1; }
+shoal alert add "http://127.0.0.1:9000/chat" --type slack --wait 0s
+
+mkdir -p 'My.Shop/docs'; cd My.Shop
+git init -q -b main
+echo one >index.html
+cat >Dockerfile <<'END'
+FROM busybox
+COPY index.html /www/
+RUN --mount=type=secret,id=token echo "built $(cat /www/index.html) with $(cat /run/secrets/token)"
+RUN grep -v broken /www/index.html || { seq 100; exit 7; }
+END
+cat >compose.yaml <<'END'
+x-quick: &quick {stop_signal: SIGKILL, deploy: {update_config: {monitor: 100ms}}}
+x-app: &app {<<: *quick, build: {context: ., secrets: [token]}}
+x-idle: &idle {<<: *quick, image: busybox, command: sleep 1000}
+services:
+  web: {<<: *app, command: httpd -f -h /www, x-routes: ["shop.test:80,tls=off"]}
+  bills: {<<: *app, command: "false", x-schedule: {cron: "@yearly", overlap: queue}}
+  db: *idle
+  cache: *idle
+  mail: *idle
+secrets: {token: {environment: TOKEN}}
+END
+echo 'services: {search: {image: busybox, command: sleep 1000, stop_signal: SIGKILL}}' >compose.override.yaml
+commit 'Open the shop'
+first=$(git rev-parse --short=7 HEAD)
+
+# The files are found from a folder below them, and the two equal images are one build.
+(cd docs; deploy)
+is 1 grep -c '^Building' "$said"
+is 'http://shop.test' tail -n 1 "$said"
+is 'myshop 6' shoal stack ls --format '{{.Name}} {{.Services}}'
+is "1 $first main Open the shop" newest '{{.Version}} {{.Commit}} {{.Branch}} {{.Message}}'
+is '' shoal svc ps -q myshop_bills
+has 'built one with [secret]' shoal stack build-log myshop
+lacks hunter2 shoal stack build-log myshop
+
+# Nothing has changed: the version stays, with the log of its first build.
+deploy
+has 'Nothing has changed' cat "$said"
+no_match Updating "$said"
+is 1 newest '{{.Version}}'
+has 'built one' shoal stack build-log myshop
+
+# A change of the code alone.
+echo two >index.html
+has 'a new build of myshop-web' shoal deploy --plan
+lacks 'myshop_web: no change' shoal deploy --plan
+deploy -m $'Say two\e[2J\nand more'
+test "$(wc -l <"$said")" -le 10
+no_match -e myshop_db -e $'\e' "$said"
+is "2 $first-dirty new code in bills, web" newest '{{.Version}} {{.Commit}} {{.Note}}'
+has 'From version 1 to 2: new code in bills, web' shoal stack diff myshop
+has "--- myshop version 1 ($first on main, \"Open the shop\")" shoal stack diff myshop
+soon has 'message=Say two' shoal events --stack myshop --since 1h --until 0s
+has 'built one' shoal stack build-log myshop 1
+
+# The same code, committed and checked out as CI does it.
+commit 'Say two'; git checkout -q --detach
+GITHUB_REF_NAME=live deploy
+is "2 $(git rev-parse --short=7 HEAD) live" newest '{{.Version}} {{.Commit}} {{.Branch}}'
+
+# A build that fails shows all of its log, and makes no version.
+echo broken >index.html
+refused 'non-zero code: 7' shoal deploy
+refused 'built broken with [secret]' shoal deploy
+is 2 newest '{{.Version}}'
+
+has "to version 1 ($first on main, \"Open the shop\")" shoal stack rollback myshop
+is "3 $first rollback to 1" newest '{{.Version}} {{.Commit}} {{.Note}}'
+has 'built one' shoal stack build-log myshop
+
+# An alert about a service names the release.
+refused '' shoal svc run-now myshop_bills
+soon grep -q "latest release: version 2 .*rolled back to version 1 ($first on main" "$top/chat.log"
+
+# Other files and another name, by `.env`. Only one of the nodes has the source of the bind.
+mkdir "$top/other"; cd "$top/other"
+printf 'COMPOSE_FILE=site.yml\nCOMPOSE_PROJECT_NAME=blog\n' >.env
+echo 'name: ignored
+services: {app: {image: busybox, volumes: ["./data:/data", "./media:/media", "./.env:/env"], x-cron: "@daily"}}' >site.yml
+mkdir media; inside worker1 sh -c "mount -t tmpfs none $PWD; touch $PWD/.env"
+deploy --plan
+has "service \`blog_app\` binds \`$PWD/data\`, which does not exist on " cat "$said"
+has "binds \`$PWD/media\`, which does not exist on worker1," cat "$said"
+has 'a path on the server' cat "$said"
+is 2 grep -c 'does not exist' "$said"
+has '`x-cron`: it has no effect' cat "$said"
+has 'service news_app: create' shoal deploy --plan -p news
