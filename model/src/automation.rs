@@ -4,6 +4,7 @@
 //! docs/reference/automation.md.
 
 use crate::TaskId;
+use crate::codec::Added;
 use crate::digest::Digest;
 use crate::error::printable;
 use crate::query::NodeQuery;
@@ -31,7 +32,7 @@ impl NodeQuery for ReadTaskLoads {
     const METHOD: Method = Method::TaskLoads;
     type Request = Vec<TaskId>;
     type Frame = Vec<(TaskId, TaskLoad)>;
-    type Answer = Vec<TaskLoad>;
+    type Answer = Vec<(TaskId, TaskLoad)>;
 
     /// The node has the loads in memory.
     fn deadline(&self) -> Duration {
@@ -47,9 +48,9 @@ impl NodeQuery for ReadTaskLoads {
     }
 
     /// Only the tasks that were asked for count, and each of them once.
-    fn check(&self, frame: Self::Frame) -> Result<Vec<TaskLoad>, RpcError> {
+    fn check(&self, frame: Self::Frame) -> Result<Self::Answer, RpcError> {
         let loads: BTreeMap<_, _> = frame.into_iter().take(self.0.len()).collect();
-        Ok(self.0.iter().filter_map(|id| loads.get(id).copied()).collect())
+        Ok(self.0.iter().filter_map(|id| Some((*id, *loads.get(id)?))).collect())
     }
 }
 
@@ -58,7 +59,11 @@ impl NodeQuery for ReadTaskLoads {
 pub struct TaskLoad {
     /// 1,000 is one busy processor.
     pub milli_cpus: u64,
+    /// Without the caches that the kernel can drop.
     pub memory_bytes: u64,
+    /// How long before the answer the period of the sample began. A node of 0.1.0 does not tell.
+    #[serde(default, with = "Added::<9, 280>")]
+    pub began_ms_ago: u64,
 }
 
 /// What the leader has last done for a service by itself.

@@ -2,6 +2,8 @@
 //!
 //! The rule is that of Kubernetes. The replicas that are needed are the total use divided by the target for one. A task
 //! without a measurement counts as idle for a rise, and as being at its target for a fall, so it causes neither.
+//!
+//! Memory differs from the CPU in that each task needs some without any load. More tasks don't make that part smaller.
 
 use shoal_model::automation::{Autoscale, TaskLoad};
 use shoal_model::resources::ResourceRequirements;
@@ -14,11 +16,16 @@ const TOLERANCE_PERCENT: u128 = 10;
 /// A worker's task counts for at most this many times the target, unless a task on another node is as busy.
 const UNCONFIRMED_FACTOR_MAX: u64 = 2;
 
+/// A task that uses less than this does no work that another replica could take over. 1,000 is one processor.
+const IDLE_MILLI_CPUS: u64 = 20;
+
 /// The loads that one node has reported, of tasks that serve and have warmed up.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Report {
     pub(super) is_manager: bool,
     pub(super) loads: Vec<TaskLoad>,
+    /// The node has also reported a load that was partly measured during a warm-up.
+    pub(super) has_early_load: bool,
 }
 
 /// What the leader knows of a service at one moment.
@@ -26,6 +33,7 @@ pub(super) struct Round<'a> {
     /// By a clock that never jumps.
     pub(super) at: Duration,
     pub(super) replicas: u64,
+    pub(super) spec_version: u64,
     pub(super) resources: &'a ResourceRequirements,
     pub(super) reports: &'a [Report],
     /// An update is under way, and its load says little about the time after it.
@@ -44,6 +52,9 @@ pub(super) struct Scaler {
     settings: Autoscale,
     /// The needs within the delay that no later one has reached, so the first is the highest. Empty before the first round.
     needs: VecDeque<(Duration, u64)>,
+    /// A version of the tasks' spec, and the least memory that a task has needed since that came.
+    least_memory: Option<(u64, u64)>,
+    is_memory_target_too_low: bool,
 }
 
 /// The use of one resource, and what follows from it.
@@ -52,18 +63,49 @@ struct Demand {
     /// The mean use, as the nodes have reported it.
     percent: u128,
     target_percent: u8,
+    /// The use to aim for in one task.
+    target: u128,
     replicas: u64,
 }
 
+/// How a resource is measured.
+struct Resource {
+    name: &'static str,
+    read: fn(&TaskLoad) -> u64,
+    /// Whether a task beyond the replicas, such as a canary, only takes a part of what the others would use.
+    is_shared_out: bool,
+}
+
+const CPU: Resource = Resource {
+    name: "CPU",
+    read: |load| load.milli_cpus.saturating_mul(1_000_000),
+    is_shared_out: true,
+};
+const MEMORY: Resource =
+    Resource { name: "memory", read: |load| load.memory_bytes, is_shared_out: false };
+
 impl Scaler {
     pub(super) const fn new(settings: Autoscale) -> Self {
-        Self { settings, needs: VecDeque::new() }
+        Self {
+            settings,
+            needs: VecDeque::new(),
+            least_memory: None,
+            is_memory_target_too_low: false,
+        }
+    }
+
+    /// Whether the last round found more memory in use than the target, and no number of replicas would change that.
+    pub(super) const fn is_memory_target_too_low(&self) -> bool {
+        self.is_memory_target_too_low
     }
 
     /// The change that this round asks for, if any.
     pub(super) fn decide(&mut self, round: &Round<'_>) -> Option<Scale> {
         let (present, Autoscale { min, max, .. }) = (round.replicas, self.settings);
-        let demand = demands(&self.settings, round).max_by_key(|demand| demand.replicas);
+        let [cpu, memory] = demands(&self.settings, round);
+        self.is_memory_target_too_low = false;
+        let memory = memory.map(|demand| self.without_futile_rise(demand, round));
+        let demand = cpu.into_iter().chain(memory).max_by_key(|demand| demand.replicas);
         let mut need = demand.as_ref().map_or(present, |demand| demand.replicas);
         // Nothing is known of the time before the first round, so a new leader also waits for the whole delay.
         if round.is_updating || self.needs.is_empty() {
@@ -90,6 +132,21 @@ impl Scaler {
         Some(Scale { replicas, reason: format!("scaled from {present} to {replicas}: {why}") })
     }
 
+    /// Idle tasks that were never below the target for memory would all be above it at any count.
+    fn without_futile_rise(&mut self, demand: Demand, round: &Round<'_>) -> Demand {
+        let loads = || round.reports.iter().flat_map(|report| &report.loads);
+        let earlier = self.least_memory.filter(|(version, _)| *version == round.spec_version);
+        let measured = loads().map(|load| load.memory_bytes);
+        let least = measured.chain(earlier.map(|(_, bytes)| bytes)).min().unwrap_or(0);
+        // During an update the tasks of the earlier version are measured too.
+        self.least_memory = (!round.is_updating).then_some((round.spec_version, least));
+        self.is_memory_target_too_low = demand.replicas > round.replicas
+            && u128::from(least) > demand.target
+            && loads().all(|load| load.milli_cpus < IDLE_MILLI_CPUS);
+        let replicas = if self.is_memory_target_too_low { round.replicas } else { demand.replicas };
+        Demand { replicas, ..demand }
+    }
+
     /// Adds a need, and returns the highest one within the delay.
     fn remember(&mut self, at: Duration, need: u64) -> u64 {
         let delay = self.settings.down_delay();
@@ -99,30 +156,26 @@ impl Scaler {
     }
 }
 
-/// The demand for each resource that has a target. There is none without measurements.
-fn demands(settings: &Autoscale, round: &Round<'_>) -> impl Iterator<Item = Demand> {
+/// The demands for the CPU and for memory. There is none without a target, or without measurements.
+fn demands(settings: &Autoscale, round: &Round<'_>) -> [Option<Demand>; 2] {
     let ResourceRequirements { limits, reservations, .. } = round.resources;
     let first =
         |amounts: [i64; 2]| amounts.into_iter().find(|amount| *amount > 0).map(i64::unsigned_abs);
     let nano_cpus = first([limits.nano_cpus, reservations.nano_cpus]).unwrap_or(1_000_000_000);
     let bytes = first([limits.memory_bytes, reservations.memory_bytes]);
-    let cpu = settings.cpu_target().and_then(|target| {
-        demand("CPU", target, nano_cpus, round, |load| load.milli_cpus.saturating_mul(1_000_000))
-    });
-    let memory = (settings.memory_percent.zip(bytes)).and_then(|(target, bytes)| {
-        demand("memory", target, bytes, round, |load| load.memory_bytes)
-    });
-    cpu.into_iter().chain(memory)
+    let cpu = settings.cpu_target().and_then(|target| demand(&CPU, target, nano_cpus, round));
+    let memory = settings.memory_percent.zip(bytes);
+    [cpu, memory.and_then(|(target, bytes)| demand(&MEMORY, target, bytes, round))]
 }
 
-/// `whole` is 100 % for one task, in the unit of `read`.
+/// `whole` is 100 % for one task, in the unit of the resource.
 fn demand(
-    name: &'static str,
+    resource: &Resource,
     target_percent: u8,
     whole: u64,
     round: &Round<'_>,
-    read: fn(&TaskLoad) -> u64,
 ) -> Option<Demand> {
+    let Resource { name, read, is_shared_out } = *resource;
     let target = (whole.saturating_mul(target_percent.into()) / 100).max(1);
     let mut peaks: Vec<_> = round
         .reports
@@ -142,6 +195,8 @@ fn demand(
     let reported = uses().map(u128::from).sum::<u128>();
     let total: u128 = uses().map(|used| u128::from(used.min(most))).sum();
     let present = u128::from(round.replicas);
+    let total =
+        if is_shared_out || measured <= present { total } else { total * present / measured };
     let target = u128::from(target);
     let room = present * target;
     let assumed = total + present.saturating_sub(measured) * target;
@@ -156,6 +211,7 @@ fn demand(
         name,
         percent: reported * 100 / (measured * u128::from(whole)),
         target_percent,
+        target,
         replicas: replicas.try_into().unwrap_or(u64::MAX),
     })
 }
@@ -179,11 +235,16 @@ mod tests {
         let load = |word: &str| {
             let (cpu, memory) = word.split_once('/').unwrap_or((word, "0"));
             let [cpu, memory]: [u64; 2] = [cpu, memory].map(|it| it.parse().unwrap());
-            TaskLoad { milli_cpus: cpu.saturating_mul(10), memory_bytes: memory << 20 }
+            TaskLoad {
+                milli_cpus: cpu.saturating_mul(10),
+                memory_bytes: memory << 20,
+                began_ms_ago: 0,
+            }
         };
         let report = |node: &str| Report {
             is_manager: node.starts_with('M'),
             loads: node.trim_start_matches('M').split_whitespace().map(load).collect(),
+            has_early_load: false,
         };
         text.split('|').map(report).collect()
     }
@@ -195,7 +256,14 @@ mod tests {
             (100 << 20, 10 << 20);
         let at = Duration::ZERO;
         let reports = reports(text);
-        let round = Round { at, replicas, resources: &resources, reports: &reports, is_updating };
+        let round = Round {
+            at,
+            replicas,
+            spec_version: 1,
+            resources: &resources,
+            reports: &reports,
+            is_updating,
+        };
         let mut scaler = Scaler::new(settings);
         scaler.decide(&round);
         scaler.decide(&round)
@@ -249,6 +317,41 @@ mod tests {
         check(Autoscale { cpu_percent: None, ..RANGE }, 2, "105|105", 3);
     }
 
+    const BY_MEMORY: Autoscale = Autoscale { cpu_percent: None, memory_percent: Some(70), ..RANGE };
+
+    #[test]
+    fn the_memory_of_a_canary_or_of_a_task_that_starts_first_is_no_load() {
+        check(BY_MEMORY, 2, "9/65 9/65|9/65 9/65", 2);
+        check(BY_MEMORY, 2, "9/95 9/95|9/95", 3);
+        check(RANGE, 2, "50 50|50", 3);
+    }
+
+    #[test]
+    fn idle_tasks_get_no_more_replicas_for_memory_that_they_have_always_needed() {
+        let mut resources = ResourceRequirements::default();
+        resources.limits.memory_bytes = 100 << 20;
+        let mut scaler = Scaler::new(BY_MEMORY);
+        let mut decide = |spec_version, text: &str| {
+            let reports = &reports(text);
+            let round = Round {
+                at: Duration::ZERO,
+                replicas: 2,
+                spec_version,
+                resources: &resources,
+                reports,
+                is_updating: false,
+            };
+            let replicas = scaler.decide(&round).map_or(2, |scale| scale.replicas);
+            (replicas, scaler.is_memory_target_too_low())
+        };
+        assert_eq!(decide(1, "0/90|1/90"), (2, true));
+        assert_eq!(decide(1, "0/90|30/90"), (3, false));
+        // Open connections take memory, and no processor.
+        assert_eq!(decide(2, "0/20|0/20"), (2, false));
+        assert_eq!(decide(2, "0/90|0/90"), (3, false));
+        assert_eq!(decide(3, "0/90|0/90"), (2, true));
+    }
+
     #[test]
     fn an_update_lets_the_count_rise_but_not_fall() {
         assert_eq!(decided(RANGE, 4, "0 0|0 0", true), None);
@@ -289,7 +392,14 @@ mod tests {
             let reports = reports(&each.unwrap_or_default().repeat(replicas as usize));
             let at = Duration::from_secs(minute * 60);
             let resources = &Default::default();
-            let round = Round { at, replicas, resources, reports: &reports, is_updating: false };
+            let round = Round {
+                at,
+                replicas,
+                spec_version: 1,
+                resources,
+                reports: &reports,
+                is_updating: false,
+            };
             replicas = scaler.decide(&round).map_or(replicas, |scale| scale.replicas);
             counts.push(replicas.to_string());
         }

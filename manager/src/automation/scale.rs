@@ -9,7 +9,7 @@ use crate::rules::service::written;
 use crate::rules::task::serves;
 use crate::store::State;
 use futures_util::{StreamExt as _, stream};
-use shoal_model::automation::{Autoscale, Note, ReadTaskLoads};
+use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::spec::MountKind;
 use shoal_model::{
     NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
@@ -28,6 +28,12 @@ const NODES_AT_ONCE_MAX: usize = 64;
 
 const IMAGE_VOLUME_PROBLEM: &str = "autoscaling removes no replica, since that would delete the data in the image's \
     `VOLUME`: if that data may be lost, mount an anonymous volume or a tmpfs there";
+
+const LOW_TARGET_PROBLEM: &str = "autoscaling adds no replica, since each task needs more memory than the target even \
+    while it is idle: raise the target, or the limit or reservation that it is a share of";
+
+/// The tasks of one node, each with the time since the end of its warm-up.
+type WarmTasks = BTreeMap<TaskId, Duration>;
 
 const NOTE: Field = |it| &mut it.scaling;
 
@@ -56,13 +62,14 @@ pub(super) async fn run(
         let round = Round {
             at: started.elapsed(),
             replicas,
+            spec_version: service.spec_version,
             resources: &service.spec.task.resources,
             reports: &reports,
             is_updating: status
                 .is_some_and(|status| status.state.is_moving() || status.state.is_paused()),
         };
         let is_measured = reports.iter().any(|report| !report.loads.is_empty());
-        if is_measured {
+        if is_measured || reports.iter().any(|report| report.has_early_load) {
             measured_at = Instant::now();
         }
         let is_overdue = measured_at.elapsed() >= settings.warm_up() + SILENCE_MAX;
@@ -72,22 +79,14 @@ pub(super) async fn run(
                     .await
             }
             Some(scale) => write(&context, service, &scale).await,
+            None if scaler.is_memory_target_too_low() => {
+                notes::tell(&context, id, NOTE, News::Problem(LOW_TARGET_PROBLEM.to_owned())).await
+            }
             None if is_measured => {
                 notes::tell(&context, id, NOTE, News::Fine("autoscaling goes on".to_owned())).await
             }
             None if is_overdue => {
-                let why = if is_paused {
-                    "its update is paused"
-                } else {
-                    "no task that serves is measured"
-                };
-                notes::tell(
-                    &context,
-                    id,
-                    NOTE,
-                    News::Problem(format!("autoscaling holds at {replicas} replicas: {why}")),
-                )
-                .await
+                notes::tell(&context, id, NOTE, unmeasured(replicas, is_paused)).await
             }
             None => Ok(()),
         };
@@ -95,6 +94,11 @@ pub(super) async fn run(
             tracing::debug!(service_id = %id, err = %failure.error, "the autoscaler could not write");
         }
     }
+}
+
+fn unmeasured(replicas: u64, is_paused: bool) -> News {
+    let why = if is_paused { "its update is paused" } else { "no task that serves is measured" };
+    News::Problem(format!("autoscaling holds at {replicas} replicas: {why}"))
 }
 
 /// Whether a task has a volume although the spec mounts none. The user may not know that its data ends with the task.
@@ -114,27 +118,36 @@ fn measurable(
     service: &Service,
     warm_up: Duration,
     now: Timestamp,
-) -> BTreeMap<NodeId, Vec<TaskId>> {
-    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+) -> BTreeMap<NodeId, WarmTasks> {
+    let mut by_node = BTreeMap::<_, WarmTasks>::new();
     for task in state.tasks_by_service(service.id) {
         // A task changes when it begins to serve, and again when its container is restarted.
-        let is_warm = now.since(task.meta.updated_at) >= warm_up;
-        let counts = task.desired == TaskState::Running && serves(state, task) && is_warm;
+        let Some(warm_for) = now.since(task.meta.updated_at).checked_sub(warm_up) else { continue };
+        let counts = task.desired == TaskState::Running && serves(state, task);
         if let Some(node_id) = task.node_id.filter(|_| counts) {
-            by_node.entry(node_id).or_default().push(task.id);
+            by_node.entry(node_id).or_default().insert(task.id, warm_for);
         }
     }
     by_node
 }
 
-async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, Vec<TaskId>>) -> Vec<Report> {
-    let report = |(node_id, tasks): (NodeId, Vec<TaskId>)| async move {
+async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, WarmTasks>) -> Vec<Report> {
+    let report = |(node_id, tasks): (NodeId, WarmTasks)| async move {
         let Some(node) = state.node(node_id) else { return Report::default() };
-        let loads = nodes.ask(Some(node_id), &ReadTaskLoads(tasks)).await.unwrap_or_else(|err| {
+        let question = ReadTaskLoads(tasks.keys().copied().collect());
+        let answered = nodes.ask(Some(node_id), &question).await.unwrap_or_else(|err| {
             tracing::debug!(%node_id, %err, "a node did not report the loads of its tasks");
             Vec::new()
         });
-        Report { is_manager: node.role == NodeRole::Manager, loads }
+        // A sample is the mean of a period, which may reach back into the warm-up.
+        let is_after_warm_up = |(id, load): &&(TaskId, TaskLoad)| {
+            tasks
+                .get(id)
+                .is_some_and(|warm_for| Duration::from_millis(load.began_ms_ago) <= *warm_for)
+        };
+        let loads = Vec::from_iter(answered.iter().filter(is_after_warm_up).map(|(_, load)| *load));
+        let has_early_load = loads.len() < answered.len();
+        Report { is_manager: node.role == NodeRole::Manager, loads, has_early_load }
     };
     stream::iter(tasks).map(report).buffer_unordered(NODES_AT_ONCE_MAX).collect().await
 }

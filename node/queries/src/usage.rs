@@ -30,11 +30,17 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
 /// What these tasks have used in the last sample, for the autoscaler. A sampler that hangs yields nothing.
 pub(crate) fn task_loads(recorder: &Recorder, tasks: &[TaskId]) -> Vec<(TaskId, TaskLoad)> {
     let sample = recorder.latest().borrow().clone();
-    let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let is_recent = now_s.abs_diff(sample.at_s) <= PERIOD_MAX.as_secs() + 10;
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let age = now.saturating_sub(Duration::from_secs(sample.at_s));
+    let began_ms_ago = age.as_millis() as u64 + u64::from(sample.period_s) * 1_000;
+    let is_recent = now.as_secs().abs_diff(sample.at_s) <= PERIOD_MAX.as_secs() + 10;
     let wanted: BTreeSet<_> = tasks.iter().filter(|_| is_recent).collect();
     let loads = sample.containers.iter().filter_map(|(subject, values)| {
-        let load = TaskLoad { milli_cpus: values.milli_cpus, memory_bytes: values.memory_bytes };
+        let load = TaskLoad {
+            milli_cpus: values.milli_cpus,
+            memory_bytes: values.needed_memory_bytes,
+            began_ms_ago,
+        };
         Some((subject.task.filter(|id| wanted.contains(id))?, load))
     });
     loads.collect()

@@ -31,6 +31,8 @@ use std::time::Duration;
 struct Answers {
     /// The use of each task. `None`: the node is silent.
     milli_cpus: Option<u64>,
+    /// When the period of the samples began.
+    began_ms_ago: u64,
     /// The letter of the tag's digest. `None`: the registry is down.
     tag: Option<char>,
     /// The letter of an image that the registry lacks.
@@ -45,8 +47,13 @@ impl OwnNode for Scripted {
     /// Also reports each task twice, and one that is not the node's.
     fn serve(&self, _: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
         let milli_cpus = self.0.lock().milli_cpus;
+        let began_ms_ago = self.0.lock().began_ms_ago;
         Box::pin(answer::<ReadTaskLoads>(stream, async move |tasks: Vec<TaskId>| {
-            let load = TaskLoad { milli_cpus: milli_cpus.ok_or_else(down)?, memory_bytes: 0 };
+            let load = TaskLoad {
+                milli_cpus: milli_cpus.ok_or_else(down)?,
+                memory_bytes: 0,
+                began_ms_ago,
+            };
             let ids = tasks.iter().chain(&tasks).copied().chain([TaskId::from_bits(999)]);
             Ok(ids.map(|id| (id, load)).collect())
         }))
@@ -201,6 +208,18 @@ async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbac
     assert_eq!((replicas(&back), back.spec.task.container.image.as_str()), (4, "example/image:1"));
     setup.world.update(autoscaled(1, 3), false).await.unwrap();
     assert_eq!(replicas(&setup.service()), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_that_reaches_back_into_the_warm_up_does_not_count() {
+    let setup = Setup::new(autoscaled(2, 10)).await;
+    setup.run_tasks(2).await;
+    // The tasks have served for an hour, of which 30 s were their warm-up.
+    let early = setup
+        .after(200, |answers| (answers.milli_cpus, answers.began_ms_ago) = (Some(1_000), 3_580_000))
+        .await;
+    assert_eq!((replicas(&early), early.automation.scaling), (2, None));
+    assert_eq!(replicas(&setup.after(6, |answers| answers.began_ms_ago = 3_560_000).await), 4);
 }
 
 #[tokio::test(start_paused = true)]

@@ -25,6 +25,7 @@ pub(super) fn counters() -> Counters {
     Counters {
         cpu_ns: reading.cpu_busy_ticks.saturating_mul(TICK_NS),
         memory_bytes: reading.memory_bytes,
+        needed_memory_bytes: reading.memory_bytes,
         memory_limit_bytes: reading.memory_total_bytes,
         net_bytes: [cards().map(|it| it.rx_bytes).sum(), cards().map(|it| it.tx_bytes).sum()],
         // Despite their names, these two count KiB.

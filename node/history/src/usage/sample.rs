@@ -32,6 +32,9 @@ pub struct Values {
     /// 1,000 is one busy processor.
     pub milli_cpus: u64,
     pub memory_bytes: u64,
+    /// Without any cache. It is only for the autoscaler, and is not kept in the files.
+    #[serde(skip)]
+    pub needed_memory_bytes: u64,
     /// Zero stands for no limit.
     pub memory_limit_bytes: u64,
     /// Received and sent.
@@ -53,6 +56,7 @@ impl Values {
         let Self {
             milli_cpus,
             memory_bytes,
+            needed_memory_bytes: _,
             memory_limit_bytes,
             net_bytes_per_s: [received, sent],
             block_bytes_per_s: [read, written],

@@ -107,6 +107,7 @@ fn values(before: &Counters, now: &Counters, elapsed: Duration) -> Values {
     Values {
         milli_cpus: per_s(before.cpu_ns, now.cpu_ns).saturating_add(500_000) / 1_000_000,
         memory_bytes: now.memory_bytes,
+        needed_memory_bytes: now.needed_memory_bytes,
         memory_limit_bytes: now.memory_limit_bytes,
         net_bytes_per_s: [0, 1].map(|way| per_s(before.net_bytes[way], now.net_bytes[way])),
         block_bytes_per_s: [0, 1].map(|way| per_s(before.block_bytes[way], now.block_bytes[way])),
@@ -124,6 +125,7 @@ mod tests {
         let now = Counters {
             cpu_ns: 15_000_000_001,
             memory_bytes: 7,
+            needed_memory_bytes: 6,
             memory_limit_bytes: 8,
             net_bytes: [600, 0],
             block_bytes: [10, 20],

@@ -10,6 +10,8 @@ pub struct Counters {
     pub cpu_ns: u64,
     /// Without the inactive file cache.
     pub memory_bytes: u64,
+    /// What the programs need: without any file cache, and without the kernel's caches of names and inodes.
+    pub needed_memory_bytes: u64,
     /// Zero stands for no limit.
     pub memory_limit_bytes: u64,
     /// Received and sent.
@@ -40,11 +42,19 @@ pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
             (dir("memory").unwrap_or(first), v1::block_io(&read_text(&block), ""));
         (read_number(&cpu.join("cpuacct.usage")), memory, names, devices)
     };
-    let inactive = value_of(&read_text(&memory.join("memory.stat")), inactive);
+    let stat = read_text(&memory.join("memory.stat"));
+    let used = read_number(&memory.join(used));
+    let sum_of = |names: &[&str]| names.iter().map(|name| value_of(&stat, name)).sum::<u64>();
+    // A file that was read twice is "active" cache. Shared memory and tmpfs can't be dropped, and are on neither list.
+    let needed_memory_bytes = match dirs.len() {
+        1 => used.saturating_sub(sum_of(&["active_file", "inactive_file", "slab_reclaimable"])),
+        _ => sum_of(&["total_rss", "total_shmem"]),
+    };
     let limit = read_number(&memory.join(limit));
     let counters = Counters {
         cpu_ns,
-        memory_bytes: read_number(&memory.join(used)).saturating_sub(inactive),
+        memory_bytes: used.saturating_sub(value_of(&stat, inactive)),
+        needed_memory_bytes,
         memory_limit_bytes: if limit < v1::MEMORY_UNLIMITED_MIN { limit } else { 0 },
         net_bytes: [0, 0],
         block_bytes: devices.iter().fold([0, 0], |[read, written], device| {
@@ -69,13 +79,14 @@ mod tests {
             ("io.stat", "8:0 rbytes=1 wbytes=2 rios=9\n8:1 rbytes=10 wbytes=20\n"),
             ("memory.current", "100\n"),
             ("memory.max", "max\n"),
-            ("memory.stat", "active_file 1\ninactive_file 30\n"),
+            ("memory.stat", "active_file 20\ninactive_file 30\nshmem 9\nslab_reclaimable 5\n"),
         ] {
             std::fs::write(dir.path().join(name), text).unwrap();
         }
         let expected = Counters {
             cpu_ns: 7_000,
             memory_bytes: 70,
+            needed_memory_bytes: 45,
             block_bytes: [11, 22],
             ..Counters::default()
         };
