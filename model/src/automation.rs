@@ -122,6 +122,11 @@ impl Note {
 }
 
 impl ServiceSpec {
+    /// Whether the user has scaled the service to zero.
+    pub const fn is_scaled_to_zero(&self) -> bool {
+        matches!(self.mode, ServiceMode::Replicated { replicas: 0 })
+    }
+
     /// The number of replicas, if the autoscaler chooses it. A service that was scaled to zero stays stopped.
     pub fn autoscaled_replicas(&self) -> Option<u64> {
         match self.mode {

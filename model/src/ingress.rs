@@ -1,5 +1,6 @@
 //! What the proxy of an ingress node is sent, what it counts, and the cluster's settings for it.
 
+use crate::codec::Added;
 use crate::redacted::Redacted;
 use crate::route::{Host, RouteKey, RouteOptions};
 use crate::{ServiceId, TaskId};
@@ -50,6 +51,10 @@ pub struct ProxyRoute {
     pub htpasswd: Option<Redacted<String>>,
     /// The service that [`RouteOptions::forward_auth`] names. While it is missing, the route answers 503.
     pub auth_service_id: Option<ServiceId>,
+    /// `Some` while the service is scaled to zero. Requests then wait for no task, and get 503 with this page, or with the
+    /// proxy's own text if it is empty.
+    #[serde(default, with = "Added::<9, 282>")]
+    pub stopped: Option<Vec<u8>>,
 }
 
 /// Where the requests of a service can go.

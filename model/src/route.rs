@@ -2,7 +2,7 @@
 //!
 //! This is what users declare. [`crate::ingress`] has what the proxies are sent.
 
-use crate::codec::Added;
+use crate::codec::{Added, Setting};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -11,6 +11,8 @@ use std::str::FromStr;
 
 /// Maximum number of routes of one service.
 pub const ROUTES_PER_SERVICE_MAX: usize = 100;
+/// The largest config that a route may name as its [page](RouteOptions::stopped_page).
+pub const STOPPED_PAGE_BYTES_MAX: usize = 64 << 10;
 /// The longest name in DNS (RFC 1035), and the longest part of one.
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
@@ -141,6 +143,10 @@ pub struct RouteOptions {
     pub redirect: Option<Host>,
     #[serde(default, with = "Added::<9, 141>")]
     pub labels: LabelOptions,
+    /// The name of a config in HTML. Its newest version is the body of the 503 while the service is scaled to zero.
+    /// Proxies get the page in place of the name.
+    #[serde(default, with = "Setting::<9, 281>")]
+    pub stopped_page: Option<String>,
 }
 
 /// How the proxy speaks to the tasks.

@@ -186,12 +186,17 @@ impl Context<'_> {
         Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
     }
 
-    /// Adds those of `x-routes` to the routes of the label. A secret of the stack is named by its key.
+    /// Adds those of `x-routes` to the routes of the label. A secret or a config of the stack is named by its key.
     fn add_routes(&self, all: &mut Vec<Route>, service: &mut Fields<'_>) {
         all.extend(routes::routes(service.items("x-routes")));
         for name in all.iter_mut().filter_map(|route| route.basic_auth.as_mut()) {
             if let Some(scoped) = self.secret_name(name) {
                 *name = scoped;
+            }
+        }
+        for name in all.iter_mut().filter_map(|route| route.stopped_page.as_mut()) {
+            if let Some((_, config)) = self.configs.iter().find(|(key, _)| *key == name.as_str()) {
+                name.clone_from(&config.name);
             }
         }
     }

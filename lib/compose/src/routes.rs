@@ -48,7 +48,7 @@ fn set(route: &mut Route, key: &str, value: &Node) -> Result<()> {
     if !OPTIONS.contains(&option.as_str()) {
         return Err(value.error(
             "unknown key: use host, path, port, strip_prefix, protocol, tls, allow, basic_auth, \
-             forward_auth, auth_headers, headers, sticky, max_body or redirect",
+             forward_auth, auth_headers, headers, sticky, max_body, redirect or stopped_page",
         ));
     }
     route.set(&option, Some(value.text()?)).map_err(|why| value.error(why))

@@ -54,7 +54,9 @@ impl Viewer<'_> {
         let mut problems = self.node_problems.clone();
         problems.extend(certificate.and_then(|certificate| certificate.problem(self.now)));
         problems.extend(closed_by.map(ToString::to_string));
-        if ready_tasks == 0 && leads_to_tasks(spec) {
+        if service.spec.is_scaled_to_zero() && leads_to_tasks(spec) {
+            problems.push(format!("service `{name}` is scaled to zero, so its routes answer 503"));
+        } else if ready_tasks == 0 && leads_to_tasks(spec) {
             problems.push(format!(
                 "service `{name}` has no ready task: `shoal svc explain {name}` says why"
             ));

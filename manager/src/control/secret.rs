@@ -69,8 +69,8 @@ impl Handler for RemoveSecret {
         }
         if let Some(route) = call.state.route_secret_users(secret).next() {
             return Err(Failure::precondition(format!(
-                "secret '{}' is in use by route `{}` of service `{}`: change or remove that route first",
-                secret.spec.name, route.spec.key, route.service.spec.name
+                "{} '{}' is in use by route `{}` of service `{}`: change or remove that route first",
+                secret.spec.kind, secret.spec.name, route.spec.key, route.service.spec.name
             )));
         }
         if call.state.is_traefik_file(secret) {

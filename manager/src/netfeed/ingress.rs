@@ -10,6 +10,7 @@ use shoal_model::ingress::{INGRESS_LABEL, ProxyRoute, SiteCertificate};
 use shoal_model::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
 };
+use shoal_model::route::STOPPED_PAGE_BYTES_MAX;
 use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceId};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,10 @@ pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
 /// A route whose secret is missing still demands a login, which nobody has.
 fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
     let mut options = spec.options.clone();
+    options.stopped_page = None;
+    // A stored page is within the bound, unless a rollback has named a config that grew meanwhile.
+    let page = state.route_page(spec).map(|config| &config.newest.data.0);
+    let page = page.filter(|page| page.len() <= STOPPED_PAGE_BYTES_MAX);
     let mut lines = std::mem::take(&mut options.users);
     let demands_login = spec.basic_auth.is_some() || !lines.is_empty();
     let secret = state.route_secret(spec);
@@ -53,6 +58,7 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
         options,
         htpasswd: demands_login.then(|| Redacted(lines.join("\n"))),
         auth_service_id: None,
+        stopped: service.spec.is_scaled_to_zero().then(|| page.cloned().unwrap_or_default()),
     }
 }
 
@@ -227,7 +233,10 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
             dirty_namesakes(state, &service.spec.name, dirty);
         }
         Entity::Secret(secret) => {
-            let uses = |it: &Route<'_>| it.spec.basic_auth.as_ref() == Some(&secret.spec.name);
+            let uses = |route: &Route<'_>| {
+                let names = [&route.spec.basic_auth, &route.spec.options.stopped_page];
+                names.into_iter().flatten().any(|name| *name == secret.spec.name)
+            };
             dirty.extend(
                 state.own_routes().filter(uses).map(|route| NetKey::Routes(route.service.id)),
             );

@@ -241,13 +241,19 @@ impl State {
         self.secret_by_name(SecretKind::Secret, route.basic_auth.as_deref()?)
     }
 
-    /// The routes of specs whose users are in the secret.
+    /// The config with the page that a route shows while its service is scaled to zero.
+    pub(crate) fn route_page(&self, route: &RouteSpec) -> Option<&Secret> {
+        self.secret_by_name(SecretKind::Config, route.options.stopped_page.as_deref()?)
+    }
+
+    /// The routes of specs whose users are in the secret, or whose page is in the config.
     pub(crate) fn route_secret_users<'a>(
         &'a self,
         secret: &'a Secret,
     ) -> impl Iterator<Item = Route<'a>> {
         let is_user = move |route: &Route<'_>| {
-            self.route_secret(route.spec).is_some_and(|it| it.id == secret.id)
+            let used = [self.route_secret(route.spec), self.route_page(route.spec)];
+            used.into_iter().flatten().any(|used| used.id == secret.id)
         };
         self.own_routes().filter(is_user)
     }

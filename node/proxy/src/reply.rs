@@ -49,6 +49,18 @@ pub(crate) fn own(status: StatusCode) -> Response<Content> {
     response
 }
 
+/// The answer of a service that is scaled to zero. No cache may keep it beyond that.
+pub(crate) fn stopped(page: &Bytes) -> Response<Content> {
+    let mut response = own(StatusCode::SERVICE_UNAVAILABLE);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if !page.is_empty() {
+        *response.body_mut() = Content::Own(Some(page.clone()));
+        let html = HeaderValue::from_static("text/html; charset=utf-8");
+        response.headers_mut().insert(header::CONTENT_TYPE, html);
+    }
+    response
+}
+
 /// A backend's response, to be framed anew.
 pub(crate) fn relayed(
     mut response: Response<Incoming>,

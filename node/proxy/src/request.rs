@@ -194,6 +194,9 @@ impl Passage<'_> {
         if self.route.source.port == 0 {
             return Err(StatusCode::FORBIDDEN);
         }
+        if let Some(page) = &self.route.stopped {
+            return Ok(reply::stopped(page));
+        }
         let cookie = options.sticky_cookie.as_deref();
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);

@@ -7,6 +7,7 @@ use crate::redirect::Redirects;
 use crate::router::{Matching, Router};
 use crate::service::{Service, Target};
 use crate::task::Task;
+use bytes::Bytes;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{StatusCode, Uri};
 use parking_lot::Mutex;
@@ -43,6 +44,8 @@ pub(crate) struct Route {
     /// `None` if they can't be compiled: nobody is admitted.
     pub(crate) redirects: Option<Redirects>,
     pub(crate) meter: MeterSlot,
+    /// [`ProxyRoute::stopped`], in a form that responses share.
+    pub(crate) stopped: Option<Bytes>,
     counters: Arc<Mutex<RouteCounters>>,
     problems: Vec<String>,
 }
@@ -165,6 +168,7 @@ impl Table {
             login_headers: Vec::new(),
             redirects: Redirects::compile(&source.options.labels.redirects),
             meter: MeterSlot::default(),
+            stopped: source.stopped.clone().map(Bytes::from),
             counters,
             problems,
         }

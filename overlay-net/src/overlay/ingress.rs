@@ -139,6 +139,7 @@ mod tests {
             options: RouteOptions { forward_auth, ..RouteOptions::default() },
             htpasswd: None,
             auth_service_id: None,
+            stopped: None,
         };
         let routes = [("shop.test".parse().unwrap(), route)].into();
         let routes = NetRecord::Routes(NetRoutes { id, stack: "shop".to_owned(), routes });

@@ -37,7 +37,7 @@ update --label-add other=1 web
 is 'tls=off,header=Cache-Control:a, b' shoal route ls --format '{{if eq .Name "shop.test/api"}}{{.Options}}{{end}}'
 create blog --replicas 0 -l 'shoal.routes=blog.test:80; *.blog.test:81' busybox true
 is '*.blog.test blog.test' names -f service=blog
-has 'service `blog` has no ready task' shoal route ls
+has 'service `blog` is scaled to zero' shoal route ls
 update --label-rm shoal.routes blog
 is '' names -f service=blog
 refused 'all routes go into `shoal.routes`' update --label-add shoal.route=blog.test:80 blog

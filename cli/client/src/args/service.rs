@@ -345,7 +345,8 @@ pub(crate) struct CreateArgs {
     pub(crate) ports: Vec<String>,
     /// Serve a host name over HTTPS: HOST[/PATH]:PORT[,OPTION...]. Options: strip-prefix,
     /// allow=CIDR, basic-auth=SECRET, forward-auth=SERVICE:PORT[/PATH], auth-header=NAME,
-    /// header=NAME:VALUE, sticky[=COOKIE], max-body=SIZE, redirect=HOST, protocol=h2c, tls=off
+    /// header=NAME:VALUE, sticky[=COOKIE], max-body=SIZE, redirect=HOST, protocol=h2c, tls=off,
+    /// stopped-page=CONFIG
     #[arg(long = "route", value_name = "ROUTE")]
     pub(crate) routes: Vec<String>,
     /// Add a custom host-to-IP mapping: HOST:IP

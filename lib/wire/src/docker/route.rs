@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The options of the text form.
-pub const OPTIONS: [&str; 11] = [
+pub const OPTIONS: [&str; 12] = [
     "strip-prefix",
     "protocol",
     "tls",
@@ -21,6 +21,7 @@ pub const OPTIONS: [&str; 11] = [
     "sticky",
     "max-body",
     "redirect",
+    "stopped-page",
 ];
 
 /// The cookie of `sticky` without a value.
@@ -65,6 +66,8 @@ objects! {
         max_body_bytes: Option<u64>,
         /// The host that every request is redirected to.
         redirect: Option<String>,
+        /// The name of a config in HTML, of at most 64 KiB, that visitors get while the service is scaled to zero.
+        stopped_page: Option<String>,
     }
 }
 
@@ -124,6 +127,7 @@ impl Route {
             }
             "max-body" => self.max_body_bytes = Some(read(option, value, &BYTES)?.unsigned_abs()),
             "redirect" => self.redirect = Some(text("a host name")?.to_owned()),
+            "stopped-page" => self.stopped_page = Some(text("the name of a config")?.to_owned()),
             _ => return Err(RouteError::UnknownOption { option: option.to_owned() }),
         }
         Ok(())
@@ -142,6 +146,7 @@ impl Route {
             one("sticky", self.sticky_cookie.clone()),
             one("max-body", self.max_body_bytes.map(|bytes| bytes.to_string())),
             one("redirect", self.redirect.clone()),
+            one("stopped-page", self.stopped_page.clone()),
         ];
         let mut all: Vec<_> = single.into_iter().flatten().collect();
         all.extend(self.allow.iter().map(|block| format!("allow={block}")));
@@ -252,6 +257,7 @@ mod tests {
     fn what_is_shown_reads_as_the_same_route() {
         for text in [
             "shop.test:8080",
+            "shop.test:8080,stopped-page=closed",
             "*.shop.test/api:80,strip-prefix,protocol=h2c,tls=off,basic-auth=staff",
             "a.test:1,forward-auth=login:9/check?a=b,sticky=id,max-body=1024,auth-header=X-User",
             "www.test,redirect=a.test,allow=10.0.0.0/8,allow=::1/128,header=Server:",

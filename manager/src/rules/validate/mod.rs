@@ -25,7 +25,7 @@ pub use names::{image_reference, network_name, service_name, volume_name};
 pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};
 pub use node::node;
 pub(crate) use placement::near_rules;
-pub(crate) use route::routes;
+pub(crate) use route::{routes, stopped_page};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
 pub(crate) use traefik::{label_conflicts, traefik_file, traefik_labels, traefik_settings};

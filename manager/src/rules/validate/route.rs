@@ -3,8 +3,11 @@
 use super::{Invalid, ensure, names, traefik};
 use crate::store::State;
 use ipnet::IpNet;
-use shoal_model::ServiceSpec;
-use shoal_model::route::{ForwardAuth, ProxySettings, ROUTES_PER_SERVICE_MAX, RouteSpec};
+use shoal_model::route::{
+    ForwardAuth, ProxySettings, ROUTES_PER_SERVICE_MAX, RouteSpec, STOPPED_PAGE_BYTES_MAX,
+};
+use shoal_model::secret::SecretKind;
+use shoal_model::{Secret, ServiceSpec};
 use std::collections::BTreeSet;
 
 const FIELD: &str = "Shoal.Routes";
@@ -51,11 +54,38 @@ pub(crate) fn routes(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     conflicts.first().map_or(Ok(()), |conflict| Err(traefik::refusal(conflict, &spec.name)))
 }
 
+/// Checks the new data of a config that routes may show as their page.
+///
+/// # Errors
+/// [`Invalid`] if a route names it, and it is too large.
+pub(crate) fn stopped_page(state: &State, config: &Secret) -> Result<(), Invalid> {
+    let user = state.route_secret_users(config).find(|_| config.spec.kind == SecretKind::Config);
+    let Some(route) = user else { return Ok(()) };
+    page_size(config)
+        .map_err(|why| Invalid::new("Data", format!("route `{}`: {why}", route.spec.key)))
+}
+
+fn page_size(config: &Secret) -> Result<(), RouteError> {
+    let bytes = config.newest.data.0.len();
+    require(
+        bytes <= STOPPED_PAGE_BYTES_MAX,
+        RouteError::LargePage { name: config.spec.name.clone(), bytes },
+    )
+}
+
 /// What is wrong with one route.
 #[derive(Debug, thiserror::Error)]
 enum RouteError {
     #[error("secret `{name}` does not exist: create it from the output of `htpasswd -nB USER`")]
     NoSecret { name: String },
+    #[error(
+        "`stopped-page`: config `{name}` does not exist: create it with `shoal config create {name} FILE`"
+    )]
+    NoPage { name: String },
+    #[error(
+        "`stopped-page`: config `{name}` has {bytes} bytes, and a page at most {STOPPED_PAGE_BYTES_MAX}: link to its images"
+    )]
+    LargePage { name: String, bytes: usize },
     #[error(
         "the proxy can't reach tasks in the network `host` or `bridge`: use an overlay network, or none"
     )]
@@ -100,6 +130,10 @@ fn require(holds: bool, otherwise: RouteError) -> Result<(), RouteError> {
 fn needs(state: &State, spec: &ServiceSpec, route: &RouteSpec) -> Result<(), RouteError> {
     if let Some(name) = route.basic_auth.as_ref().filter(|_| state.route_secret(route).is_none()) {
         return Err(RouteError::NoSecret { name: name.escape_debug().to_string() });
+    }
+    if let Some(name) = &route.options.stopped_page {
+        let missing = || RouteError::NoPage { name: name.escape_debug().to_string() };
+        page_size(state.route_page(route).ok_or_else(missing)?)?;
     }
     if route.options.redirect.is_some() {
         return Ok(());

@@ -32,6 +32,7 @@ fn read(route: wire::Route, at: &Place) -> ApiResult<RouteSpec> {
         response_headers: route.headers.into_iter().collect(),
         sticky_cookie: route.sticky_cookie,
         body_bytes_max: route.max_body_bytes,
+        stopped_page: route.stopped_page,
         redirect: route.redirect.as_deref().map(|text| host("Redirect", text)).transpose()?,
         ..RouteOptions::default()
     };
@@ -86,6 +87,7 @@ pub(crate) fn write(route: &RouteSpec) -> wire::Route {
         headers: options.response_headers.iter().cloned().collect(),
         sticky_cookie: options.sticky_cookie.clone(),
         max_body_bytes: options.body_bytes_max,
+        stopped_page: options.stopped_page.clone(),
         redirect: options.redirect.as_ref().map(Host::to_string),
     }
 }

@@ -253,6 +253,7 @@ impl Redact for RouteSpec {
             sticky_cookie: self.options.sticky_cookie,
             body_bytes_max: self.options.body_bytes_max,
             redirect: self.options.redirect,
+            stopped_page: self.options.stopped_page,
             // The target of a redirect may come from a config, and hold a token.
             labels: LabelOptions {
                 redirects: self.options.labels.redirects.into_iter().map(without_target).collect(),

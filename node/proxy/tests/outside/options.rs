@@ -159,6 +159,24 @@ fn basic_authentication_admits_only_its_users() {
 }
 
 #[test]
+fn a_stopped_service_answers_with_its_page_but_only_behind_its_guards() {
+    let (mut site, tasks) = Site::echoing();
+    let page = Some(b"<h1>Back soon</h1>".to_vec());
+    site.route("shop.test", tasks.port, |route| route.stopped.clone_from(&page));
+    site.route("shop.test/plain", tasks.port, |route| route.stopped = Some(Vec::new()));
+    site.route("shop.test/admin", tasks.port, |route| {
+        route.stopped.clone_from(&page);
+        route.htpasswd = Some(Redacted(String::new()));
+    });
+    let answer = site.ask(get("/"));
+    assert_eq!((answer.status(), answer.body.as_str()), (503, "<h1>Back soon</h1>"));
+    assert_eq!(answer.get("content-type"), Some("text/html; charset=utf-8"));
+    assert_eq!(site.ask(get("/plain")).body, "503 Service Unavailable\n");
+    assert_eq!(site.ask(get("/admin")).status(), 401);
+    assert!(tasks.heads().is_empty());
+}
+
+#[test]
 fn forward_authentication_decides_and_its_headers_cannot_be_forged() {
     let guard = Tasks::start(|head, wire| {
         match head.get("cookie") {

@@ -73,6 +73,7 @@ pub(crate) fn route(port: u16) -> ProxyRoute {
         options: RouteOptions::default(),
         htpasswd: None,
         auth_service_id: None,
+        stopped: None,
     }
 }
 
