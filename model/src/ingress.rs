@@ -72,6 +72,9 @@ pub struct Backend {
     pub addr: IpAddr,
     /// The task runs the version that is being tried.
     pub is_canary: bool,
+    /// The task's [`crate::Task::version`].
+    #[serde(default, with = "Added::<9, 285>")]
+    pub version: u64,
 }
 
 /// A certificate of a site, in PEM.

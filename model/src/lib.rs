@@ -76,6 +76,7 @@ pub mod reach;
 mod redacted;
 pub mod reference;
 pub mod release;
+pub mod request_counts;
 pub mod resources;
 mod role;
 pub mod route;

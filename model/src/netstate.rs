@@ -270,6 +270,9 @@ pub struct NetEndpoint {
     pub last_resort: bool,
     /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has none.
     pub hostname: String,
+    /// A task's [`crate::Task::version`], and otherwise 0.
+    #[serde(default, with = "Added::<9, 284>")]
+    pub version: u64,
 }
 
 /// A service that proxies send requests to. The nodes of its tasks let these in.

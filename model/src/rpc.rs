@@ -71,6 +71,8 @@ pub enum Method {
     ReadBackup = 68,
     /// Which of the listed paths the node lacks.
     MissingPaths = 91,
+    /// The requests that the node's proxy has had in the last day.
+    RequestHistory = 110,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -91,7 +93,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -125,6 +127,7 @@ impl Method {
         Self::VolumeSnapshot,
         Self::ListBackups,
         Self::ReadBackup,
+        Self::RequestHistory,
     ];
 
     /// The one table of who may call what.
@@ -162,6 +165,7 @@ impl Method {
             | Self::TakeImage
             | Self::ListBackups
             | Self::ReadBackup
+            | Self::RequestHistory
             | Self::Reach => Access::Manager,
         }
     }

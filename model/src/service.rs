@@ -227,6 +227,15 @@ impl Service {
         })
     }
 
+    /// The number of the version that has [`Self::spec_version`]. The stable side of a canary is planned as a service with
+    /// the earlier count.
+    pub fn version_of_new_tasks(&self) -> u64 {
+        let is_stable_side =
+            self.canary().is_some_and(|canary| self.spec_version <= canary.stable_version);
+        let stable = self.history.last_completed().filter(|_| is_stable_side);
+        stable.map_or(self.history.replaced + 1, |version| version.number)
+    }
+
     /// The settings of the update or rollback in progress, with the defaults filled in.
     pub fn rollout(&self) -> UpdateConfig {
         let rolls_back =

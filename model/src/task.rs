@@ -377,6 +377,10 @@ pub struct Task {
     /// an update watches the task, one of them is enough.
     #[serde(default, with = "Added::<9, 224>")]
     pub route_ports: Vec<u16>,
+    /// The [number of the service's version](crate::history::SpecVersion::number) that the task was made from. It is 0
+    /// if the task was made below feature level 9.
+    #[serde(default, with = "Added::<9, 283>")]
+    pub version: u64,
 }
 
 impl Task {

@@ -134,6 +134,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         routed: false,
         one_off: None,
         route_ports: Vec::new(),
+        version: 0,
     }
 }
 

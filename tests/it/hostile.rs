@@ -134,6 +134,9 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         }
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::MissingPaths => vec![frames!(vec!["/etc/shadow"])],
+        Method::RequestHistory => {
+            vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32))]
+        }
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],

@@ -113,6 +113,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /services/{name}/logs", "web", "", ""),
         ("get /stacks/{name}/logs", "site", "", ""),
         ("get /tasks/{name}/logs", task, "", ""),
+        ("get /routes/traffic", "", "", ""),
         ("get /usage/history", "", "", ""),
         ("get /nodes/{name}/disk", "worker1", "", ""),
         ("post /nodes/{name}/prune", "worker1", "", "{}"),

@@ -128,6 +128,7 @@ mod tests {
             endpoints: Vec::new(),
             in_rotation: true,
             last_resort: false,
+            version: 0,
             hostname: String::new(),
         })
     }

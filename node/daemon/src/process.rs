@@ -20,6 +20,7 @@ use shoal_api::{
 };
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
+use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::error::chain;
 use shoal_queries::{Responder, Storage};
@@ -246,6 +247,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         },
         journal: events.journal().clone(),
         usage: Recorder::new(data_root),
+        requests: RequestRecorder::new(data_root),
         runtime: tokio::runtime::Handle::current(),
     };
     let this_node = ThisNode { responder, tunnels };
@@ -364,7 +366,7 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>) -> ApiServer {
     })
 }
 
-/// Watches the disk, records the usage, and keeps the logs of removed tasks, until the result is dropped.
+/// Watches the disk, records the usage and the requests, and keeps the logs of removed tasks, until the result is dropped.
 fn watch_resources(
     daemon: &Daemon,
     server: &ApiServer,
@@ -373,11 +375,14 @@ fn watch_resources(
     let disk = shoal_spawn::spawn(daemon.disk.clone().run(server.build_cache()));
     let recorder = &daemon.this_node.responder.usage;
     let usage = shoal_spawn::spawn(recorder.run(daemon.engine.clone(), options.usage_period));
+    let take = crate::linux::request_source(daemon.proxy.clone());
+    let requests =
+        shoal_spawn::spawn(daemon.this_node.responder.requests.run(take, options.usage_period));
     let logs = shoal_history::logs::KeptLogs::new(&options.engine.data_root);
     let pruning = shoal_spawn::spawn(logs.clone().run(daemon.disk.shortage()));
     daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
     let status = shoal_spawn::spawn(daemon.status.clone().run());
-    [disk, usage, pruning, status].map(AbortOnDropHandle::new)
+    [disk, usage, requests, pruning, status].map(AbortOnDropHandle::new)
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

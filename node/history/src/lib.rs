@@ -1,4 +1,5 @@
-//! What a node remembers of the last day: events, the logs of removed tasks, and the usage of resources.
+//! What a node remembers of the last day: events, the logs of removed tasks, the usage of resources, and the
+//! requests of its proxy.
 //!
 //! All of it is in files of bounded size below [`DIRECTORY`]. See docs/reference/history.md and
 //! docs/reference/usage.md.
@@ -7,6 +8,7 @@
 //!
 //! * `events` joins the events of the engine and of the manager, and keeps them in a journal.
 //! * `logs` keeps the logs of removed tasks, and `usage` samples the machine and its containers.
+//! * `requests` keeps what the proxy has counted for each route and version. It shares the files of `day` with `usage`.
 //! * `grep` searches log lines, and `merge` joins streams that are each ordered by time.
 //!
 //! # What it never does
@@ -24,11 +26,24 @@
 
 #![forbid(unsafe_code)]
 
+mod day;
 pub mod events;
 pub mod grep;
 pub mod logs;
 pub mod merge;
+pub mod requests;
 pub mod usage;
 
 /// The directory of all histories, below the data root.
 pub const DIRECTORY: &str = "history";
+
+#[cfg(test)]
+mod tests {
+    use shoal_formats::{check, message};
+
+    #[test]
+    fn released_formats_are_kept() {
+        let usage = message::<crate::usage::files::Frame>("Frame");
+        check("usage", &[usage, message::<crate::requests::RequestFrame>("RequestFrame")]);
+    }
+}

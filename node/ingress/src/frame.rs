@@ -26,6 +26,8 @@ pub(crate) const DRAIN: u8 = 3;
 pub(crate) const BUSY: u8 = 4;
 /// Reply with the encoded set of those tasks. A proxy of 0.1.0 does not know this request.
 pub(crate) const DRAINING_TASKS: u8 = 5;
+/// Reply with the encoded requests of each route and version since the last such request. A proxy of 0.1.0 does not know it.
+pub(crate) const TAKE_REQUESTS: u8 = 16;
 pub(crate) const DONE: u8 = 128;
 /// The body is a sentence.
 pub(crate) const FAILED: u8 = 129;
@@ -100,8 +102,18 @@ mod tests {
         Frame::failed("no").write(&mut bytes).await.unwrap();
         assert_eq!(bytes, [2, 0, 0, 0, 129, b'n', b'o']);
         assert_eq!(
-            [STATE, COUNTERS, DRAIN, BUSY, DRAINING_TASKS, DONE, PORT_TAKEN, OUTDATED],
-            [1, 2, 3, 4, 5, 128, 130, 131]
+            [
+                STATE,
+                COUNTERS,
+                DRAIN,
+                BUSY,
+                DRAINING_TASKS,
+                TAKE_REQUESTS,
+                DONE,
+                PORT_TAKEN,
+                OUTDATED
+            ],
+            [1, 2, 3, 4, 5, 16, 128, 130, 131]
         );
         assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
         assert!(Frame::read(&mut &bytes[..], 1).await.is_err());

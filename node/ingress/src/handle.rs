@@ -2,7 +2,7 @@
 
 use crate::frame::{
     BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, LOG, OUTDATED, PORT_TAKEN, REPLY_BYTES_MAX,
-    ROOT, SOCKET, STATE, SURVEY,
+    ROOT, SOCKET, STATE, SURVEY, TAKE_REQUESTS,
 };
 use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
@@ -10,6 +10,7 @@ use crate::{log_file, ports};
 use futures_util::future::BoxFuture;
 use shoal_backoff::Backoff;
 use shoal_model::ingress::{IngressState, ProxyCounters};
+use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{TaskId, codec};
 use std::collections::BTreeSet;
@@ -76,6 +77,7 @@ enum Call {
     Survey(Survey, oneshot::Sender<Option<SurveyAnswer>>),
     Counters(oneshot::Sender<Option<ProxyCounters>>),
     Draining(oneshot::Sender<Option<BTreeSet<TaskId>>>),
+    TakeRequests(oneshot::Sender<Option<Vec<(RequestSubject, RequestCounts)>>>),
 }
 
 impl ProxyHandle {
@@ -123,6 +125,11 @@ impl ProxyHandle {
         self.call(Call::Counters).await.flatten()
     }
 
+    /// The requests since the last call, also if an earlier daemon has made that. As with the counters, trust none of it.
+    pub async fn take_requests(&self) -> Vec<(RequestSubject, RequestCounts)> {
+        self.call(Call::TakeRequests).await.flatten().unwrap_or_default()
+    }
+
     /// Why the proxy does not route by the last state, or is of an earlier version.
     pub fn problem(&self) -> Option<String> {
         self.problem.borrow().as_ref().map(ProxyError::to_string)
@@ -160,6 +167,7 @@ impl Link {
                     Some(Call::Survey(survey, reply)) => drop(reply.send(self.survey(&survey).await)),
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
                     Some(Call::Draining(reply)) => drop(reply.send(self.draining().await)),
+                    Some(Call::TakeRequests(reply)) => drop(reply.send(self.take_requests().await)),
                     None => return,
                 },
                 () = closed(self.keeper.as_mut()) => {
@@ -237,9 +245,19 @@ impl Link {
     }
 
     async fn counters(&mut self) -> Option<ProxyCounters> {
-        self.connect().await.ok().filter(|is_running| *is_running)?;
-        let body = self.ask(&Frame::empty(COUNTERS)).await.ok()?;
+        let body = self.read(COUNTERS).await?;
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(counters, _)| counters)
+    }
+
+    async fn take_requests(&mut self) -> Option<Vec<(RequestSubject, RequestCounts)>> {
+        let body = self.read(TAKE_REQUESTS).await?;
+        codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(requests, _)| requests)
+    }
+
+    /// The body of the proxy's reply to a request of this kind, if a proxy runs and knows the kind.
+    async fn read(&mut self, kind: u8) -> Option<Vec<u8>> {
+        self.connect().await.ok().filter(|is_running| *is_running)?;
+        self.ask(&Frame::empty(kind)).await.ok()
     }
 
     /// Returns whether a keeper is running.

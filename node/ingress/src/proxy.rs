@@ -2,7 +2,7 @@
 
 use crate::confine::{close_inherited, confine, set_apart};
 use crate::frame::{
-    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, STATE, STOP_TIMEOUT, SURVEY,
+    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, STATE, STOP_TIMEOUT, SURVEY, TAKE_REQUESTS,
 };
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
@@ -134,6 +134,9 @@ impl Control {
             SURVEY => {
                 let survey = codec::decode(&request.body).map_err(io::Error::other)?;
                 body = codec::encode(&self.proxy.survey(&survey)).map_err(io::Error::other)?;
+            }
+            TAKE_REQUESTS => {
+                body = codec::encode(&self.proxy.take_requests()).map_err(io::Error::other)?
             }
             DRAIN => {
                 self.is_accepting = false;

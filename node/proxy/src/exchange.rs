@@ -5,6 +5,7 @@ use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
 use crate::login::{self, Binding, Login};
 use crate::meter::Origin;
 use crate::service::Target;
+use crate::tally::Tally;
 use crate::task::{Lease, Task};
 use crate::upload::{Progress, Upload};
 use hyper::body::{Body, Incoming};
@@ -36,6 +37,8 @@ pub(crate) struct Exchange<'a> {
     /// `None` unless all requests of the client's connection are one client's.
     pub(crate) login: Option<&'a Login>,
     pub(crate) limits: &'a Limits,
+    /// `None` for a question of the proxy's own.
+    pub(crate) tally: Option<&'a Tally<'a>>,
 }
 
 impl Exchange<'_> {
@@ -124,6 +127,9 @@ impl Exchange<'_> {
             if lease.is_none() && self.follow_route() {
                 tried.clear();
                 continue;
+            }
+            if let Some((tally, lease)) = self.tally.zip(lease.as_ref()) {
+                tally.goes_to(lease.task.version);
             }
             let idle = lease.as_ref().and_then(|lease| lease.idle_link(kind, is_repeatable));
             let lease = match (lease, idle.filter(|_| may_reuse)) {

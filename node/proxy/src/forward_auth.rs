@@ -60,6 +60,7 @@ pub(crate) async fn ask(
         sticky: None,
         login: None,
         limits,
+        tally: None,
     };
     let (answer, lease) = exchange.run(question).await?;
     if !answer.status().is_success() {

@@ -11,6 +11,7 @@
 //! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
 //! * `service` chooses a task. `exchange` sends it the request, and repeats a request where that is safe.
+//! * `tally` counts the requests of each route by the version that got them.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
 //!
@@ -48,6 +49,7 @@ mod service;
 mod shared;
 mod survey;
 mod table;
+mod tally;
 mod task;
 mod tls;
 mod tunnel;
@@ -60,6 +62,7 @@ use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::TaskId;
 use shoal_model::ingress::{IngressState, ProxyCounters};
+use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::survey::{Survey, SurveyAnswer};
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -167,6 +170,11 @@ impl Proxy {
         let is_stopping = self.shared.is_stopping.clone();
         is_stopping.send_replace(true);
         Box::pin(async move { is_stopping.closed().await })
+    }
+
+    /// The requests of the present routes since the last call.
+    pub fn take_requests(&self) -> Vec<(RequestSubject, RequestCounts)> {
+        self.shared.table().take_requests()
     }
 
     /// What has been counted for the present routes and tasks.

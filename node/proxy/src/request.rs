@@ -8,6 +8,7 @@ use crate::reply::{self, Content, Reply, Ticket};
 use crate::router::{Found, host_name};
 use crate::shared::Connection;
 use crate::table::Route;
+use crate::tally::Tally;
 use crate::tunnel::UpgradeRequest;
 use crate::upload::{Rules, Upload};
 use crate::{forward_auth, path};
@@ -36,16 +37,20 @@ pub(crate) async fn handle(
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
             let origin = Origin::visitor(client.address, request.uri().path());
-            let passage = Passage { connection: &connection, route: &route, origin, client };
+            let tally = route.tallies.begin(started);
+            let passage =
+                Passage { connection: &connection, route: &route, origin, client, tally: &tally };
             let mut response =
                 passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
             set_headers(&route, &mut response);
-            let has_failed = response.status().is_server_error();
+            // A service that was scaled to zero is meant to answer 503.
+            let has_failed = response.status().is_server_error() && route.stopped.is_none();
             // The proxy's own redirects and refusals don't show that a site works.
             if has_failed || !matches!(response.body(), Content::Own(_)) {
                 route.meter.begin(Some(origin)).end(has_failed);
             }
             route.count(response.status(), started.elapsed());
+            tally.answered(response.status().as_u16());
             response
         }
         Ok(Direction::Challenge(answer)) => reply::text(StatusCode::OK, answer),
@@ -152,6 +157,7 @@ struct Passage<'a> {
     route: &'a Route,
     origin: Origin,
     client: Client,
+    tally: &'a Tally<'a>,
 }
 
 impl Passage<'_> {
@@ -211,6 +217,7 @@ impl Passage<'_> {
             // A trusted proxy sends the requests of many clients over one connection.
             login: self.connection.place.address().map(|_| &self.connection.login),
             limits: &shared.limits,
+            tally: Some(self.tally),
         };
         let (response, mut lease) = exchange.run(request).await?;
         if let Some(entry) = &mut ticket.entry {

@@ -124,6 +124,7 @@ mod tests {
             task_id: TaskId::from_bits(*id),
             addr: [127, 0, 0, 1].into(),
             is_canary: *id == 2,
+            version: 1,
         };
         Backends { tasks: ids.iter().map(backend).collect(), canary_percent: 10 }
     }

@@ -6,6 +6,7 @@ use crate::password::Users;
 use crate::redirect::Redirects;
 use crate::router::{Matching, Router};
 use crate::service::{Service, Target};
+use crate::tally::Tallies;
 use crate::task::Task;
 use bytes::Bytes;
 use hyper::header::{self, HeaderName, HeaderValue};
@@ -16,6 +17,7 @@ use shoal_model::ingress::{
     Backends, DURATION_BOUNDS_MS, IngressState, ProxyCounters, ProxyRoute, ProxySettings,
     RouteCounters,
 };
+use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::route::RouteKey;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -46,6 +48,7 @@ pub(crate) struct Route {
     pub(crate) meter: MeterSlot,
     /// [`ProxyRoute::stopped`], in a form that responses share.
     pub(crate) stopped: Option<Bytes>,
+    pub(crate) tallies: Arc<Tallies>,
     counters: Arc<Mutex<RouteCounters>>,
     problems: Vec<String>,
 }
@@ -85,7 +88,10 @@ impl Table {
                 }
                 old => {
                     let counters = old.map(|old| Arc::clone(&old.counters)).unwrap_or_default();
-                    Arc::new(Route { login_headers, ..next.route(key, source, counters) })
+                    let same_service = old.filter(|old| old.source.service_id == source.service_id);
+                    let tallies =
+                        same_service.map(|old| Arc::clone(&old.tallies)).unwrap_or_default();
+                    Arc::new(Route { login_headers, tallies, ..next.route(key, source, counters) })
                 }
             };
             problems
@@ -169,6 +175,7 @@ impl Table {
             redirects: Redirects::compile(&source.options.labels.redirects),
             meter: MeterSlot::default(),
             stopped: source.stopped.clone().map(Bytes::from),
+            tallies: Arc::default(),
             counters,
             problems,
         }
@@ -187,6 +194,20 @@ impl Table {
             path: if auth.path.is_empty() { "/" } else { auth.path.as_str() }.parse().ok()?,
             copied: copied.collect::<Option<_>>()?,
         })
+    }
+
+    pub(crate) fn take_requests(&self) -> Vec<(RequestSubject, RequestCounts)> {
+        let mut taken = Vec::new();
+        for route in self.routes.values() {
+            for (version, counts) in route.tallies.take() {
+                let service = route.source.service_name.clone();
+                taken.push((
+                    RequestSubject { route: route.key.to_string(), service, version },
+                    counts,
+                ));
+            }
+        }
+        taken
     }
 
     pub(crate) fn counters(&self) -> ProxyCounters {

@@ -21,6 +21,7 @@ const IDLE_LINKS_MAX: usize = 1024;
 pub(crate) struct Task {
     pub(crate) id: TaskId,
     pub(crate) address: IpAddr,
+    pub(crate) version: u64,
     /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
     pub(crate) token: String,
     pub(crate) meter: MeterSlot,
@@ -49,6 +50,7 @@ impl Task {
         Arc::new(Self {
             id: backend.task_id,
             address: backend.addr,
+            version: backend.version,
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
             meter: MeterSlot::default(),
             active: AtomicU64::new(0),

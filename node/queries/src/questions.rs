@@ -4,7 +4,7 @@
 
 use crate::disk::LARGEST_MAX;
 use crate::json::{self, ResourcesRequest};
-use shoal_history::{events, usage};
+use shoal_history::{events, requests, usage};
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::printable;
 use shoal_model::query::NodeQuery;
@@ -119,9 +119,8 @@ impl NodeQuery for ReadUsageHistory {
     type Frame = String;
     type Answer = UsageHistory;
 
-    /// The node has a second more for every two hours that it must read.
     fn deadline(&self) -> Duration {
-        REPORT_DEADLINE + Duration::from_secs((self.seconds / 7_200).into())
+        history_deadline(self.seconds)
     }
 
     fn asks_down_node(&self) -> bool {
@@ -135,6 +134,39 @@ impl NodeQuery for ReadUsageHistory {
     /// [`usage::merge`] bounds the columns and the names.
     fn check(&self, text: Self::Frame) -> Result<Self::Answer, RpcError> {
         json::read_resources(&text)
+    }
+}
+
+/// Asks for a node's share of the history of requests.
+#[derive(Debug)]
+pub struct ReadRequestHistory {
+    pub query: requests::Query,
+    /// The length of the time span that the user has asked for.
+    pub seconds: u32,
+}
+
+impl NodeQuery for ReadRequestHistory {
+    const METHOD: Method = Method::RequestHistory;
+    const IS_REPEATABLE: bool = false;
+    type Request = requests::Query;
+    type Frame = requests::Share;
+    type Answer = requests::Share;
+
+    fn deadline(&self) -> Duration {
+        history_deadline(self.seconds)
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self::Request {
+        self.query.clone()
+    }
+
+    /// [`requests::merge`] bounds the steps and the names.
+    fn check(&self, share: Self::Frame) -> Result<Self::Answer, RpcError> {
+        Ok(share)
     }
 }
 
@@ -387,6 +419,11 @@ impl NodeQuery for ReachTask {
     fn check(&self, (): Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(())
     }
+}
+
+/// A node has a second more for every two hours that it must read.
+fn history_deadline(seconds: u32) -> Duration {
+    REPORT_DEADLINE + Duration::from_secs((seconds / 7_200).into())
 }
 
 fn make_printable(text: &mut String) {

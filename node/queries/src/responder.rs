@@ -1,12 +1,15 @@
 //! Hands each question to the code that answers it.
 
 use crate::json::{self, ResourcesRequest};
-use crate::questions::{CheckNetwork, FindMissingPaths, ListBackups, ReadUsage, TEXT_LENGTH_MAX};
+use crate::questions::{
+    CheckNetwork, FindMissingPaths, ListBackups, ReadRequestHistory, ReadUsage, TEXT_LENGTH_MAX,
+};
 use crate::storage::Storage;
 use crate::{disk, events, log_stream, prune, usage};
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_history::events::Journal;
+use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::automation::ReadTaskLoads;
 use shoal_model::error::printable;
@@ -32,6 +35,7 @@ pub struct Responder {
     pub storage: Storage,
     pub journal: Journal,
     pub usage: Recorder,
+    pub requests: RequestRecorder,
     /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the bulk port.
     pub runtime: Handle,
 }
@@ -50,6 +54,11 @@ impl OwnNode for Responder {
                 Ok(usage::task_loads(&self.usage, &tasks))
             })),
             Method::MissingPaths => Box::pin(answer::<FindMissingPaths>(stream, missing_paths)),
+            Method::RequestHistory => {
+                Box::pin(answer::<ReadRequestHistory>(stream, async move |query| {
+                    self.requests.query(query).await.ok_or_else(stopping)
+                }))
+            }
             Method::Resources => Box::pin(self.serve_resources(stream)),
             Method::ListBackups => {
                 Box::pin(answer::<ListBackups>(stream, shoal_volumes::list_backups))

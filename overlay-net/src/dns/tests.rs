@@ -92,6 +92,7 @@ fn state(text: &str) -> NetState {
                     endpoints: vec![end(&state, network_id, ipv4, &[])],
                     in_rotation: !rest.contains(&"out"),
                     last_resort: false,
+                    version: 0,
                     hostname: rest.iter().filter_map(|word| word.strip_prefix("host=")).collect(),
                 };
                 state.endpoints.insert(endpoint.id, endpoint);
@@ -105,6 +106,7 @@ fn state(text: &str) -> NetState {
                     endpoints: vec![end(&state, network_id(network), ipv4, aliases)],
                     in_rotation: true,
                     last_resort: false,
+                    version: 0,
                     hostname: String::new(),
                 };
                 state.endpoints.insert(endpoint.id, endpoint);

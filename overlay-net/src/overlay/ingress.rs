@@ -54,7 +54,12 @@ fn backends(
     let backend = |member: &NetEndpoint| {
         let EndpointId::Task(task_id) = member.id else { return None };
         let addr = member.endpoints.first()?.ipv4.into();
-        Some(Backend { task_id, addr, is_canary: routed.canaries.contains(&task_id) })
+        Some(Backend {
+            task_id,
+            addr,
+            is_canary: routed.canaries.contains(&task_id),
+            version: member.version,
+        })
     };
     let rotation = outlook.rotation(on_partition, members.iter().copied());
     let stable = rotation.into_iter().filter_map(backend).filter(|it| !it.is_canary);
@@ -98,6 +103,7 @@ mod tests {
             endpoints: vec![Endpoint { network_id, ipv4, ipv6: None, aliases: Vec::new() }],
             in_rotation,
             last_resort: false,
+            version: 0,
             hostname: String::new(),
         })
     }

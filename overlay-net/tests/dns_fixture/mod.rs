@@ -297,6 +297,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
             }],
             in_rotation: true,
             last_resort: false,
+            version: 0,
             hostname: String::new(),
         };
         state.endpoints.insert(endpoint.id, endpoint);

@@ -1,6 +1,7 @@
 //! `shoal route …`
 
 use super::output::{FormatArgs, ListArgs};
+use super::usage::TrafficArgs;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -19,4 +20,6 @@ pub(crate) enum RouteCommand {
         #[arg(required = true, value_name = "HOST[/PATH]")]
         names: Vec<String>,
     },
+    /// Show the requests, errors and latency of each route and version, for up to a day
+    Traffic(TrafficArgs),
 }

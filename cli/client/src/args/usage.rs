@@ -1,4 +1,4 @@
-//! The flags of `usage`, `node df` and `node prune`.
+//! The flags of `usage`, `route traffic`, `node df` and `node prune`.
 
 use clap::Args;
 
@@ -19,6 +19,24 @@ pub(crate) struct UsageArgs {
     /// Show this container of the current node, or of `--node`
     #[arg(long, group = "subject")]
     pub(crate) container: Option<String>,
+    #[command(flatten)]
+    pub(crate) history: SpanArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TrafficArgs {
+    /// Show only the routes of this host, or those at and below this path
+    #[arg(value_name = "HOST[/PATH]")]
+    pub(crate) route: Option<String>,
+    /// Show only the routes of this service
+    #[arg(long)]
+    pub(crate) service: Option<String>,
+    #[command(flatten)]
+    pub(crate) history: SpanArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SpanArgs {
     /// The beginning: a span before now, or a time
     #[arg(long, default_value = "1h")]
     pub(crate) since: String,

@@ -49,6 +49,7 @@ pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod tasks;
 mod traefik;
+mod traffic;
 mod usage;
 pub(crate) mod volume;
 

@@ -28,6 +28,7 @@ const BACKEND_COLUMNS: [Column; 4] =
 pub(super) async fn dispatch(client: &Client, command: RouteCommand) -> Result<()> {
     match command {
         RouteCommand::Ls(args) => ls(client, &args).await,
+        RouteCommand::Traffic(args) => super::traffic::traffic(client, args).await,
         RouteCommand::Inspect { format, pretty, names } => {
             describe_each(&names, (&format, pretty), describe, async |name| {
                 find(client, name).await

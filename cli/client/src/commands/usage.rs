@@ -1,6 +1,6 @@
 //! `shoal usage`: the history of usage as a table with small charts.
 
-use crate::args::usage::UsageArgs;
+use crate::args::usage::{SpanArgs, UsageArgs};
 use crate::client::{Client, protocol};
 use crate::commands::print;
 use crate::error::{CliError, Result};
@@ -13,34 +13,24 @@ use shoal_wire::v1::usage_history::{USAGE_HISTORY, UsageHistory, UsageQuery, Usa
 use std::time::SystemTime;
 
 /// The width of a chart in characters.
-const CHART_POINTS: u32 = 20;
-/// A table asks for this many steps for each character, so that its peaks and its end are sharper than its charts.
-const STEPS_PER_POINT: u32 = 18;
+pub(super) const CHART_POINTS: u32 = 20;
+/// A table asks for many steps for each character, so that its peaks and its end are sharper than its charts.
+pub(super) const STEPS: u32 = CHART_POINTS * 18;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const DAY_S: u32 = 24 * 3_600;
 
 pub(crate) async fn usage(client: &Client, args: UsageArgs) -> Result<()> {
-    let UsageArgs { node, stack, service, task, container, since, until, format } = args;
-    let now: Timestamp = SystemTime::now().into();
-    let time = |flag: &str, text: &str| {
-        let expected = "a span such as 30m, or a time such as 2026-01-02T15:04";
-        local_time::parse(text, now).ok_or_else(|| parse::invalid(flag, text, expected))
-    };
-    let until = until.map(|text| time("--until", &text)).transpose()?;
-    let seconds =
-        u32::try_from(until.unwrap_or(now).seconds() - time("--since", &since)?.seconds());
-    let seconds = seconds.ok().filter(|seconds| (1..=DAY_S).contains(seconds));
-    let expected = "a time at most 24h before the end";
-    let seconds = Some(seconds.ok_or_else(|| parse::invalid("--since", &since, expected))?);
-    let until = until.map(|time| time.seconds().max(0).unsigned_abs());
-    let points = Some(CHART_POINTS * STEPS_PER_POINT);
+    let UsageArgs { node, stack, service, task, container, history: args } = args;
+    let (seconds, until) = span(&args)?;
+    let points = Some(STEPS);
     let name = [&stack, &service, &task, &container].into_iter().find_map(Clone::clone);
-    let query = UsageQuery { node, stack, service, task, container, seconds, until, points };
+    let query =
+        UsageQuery { node, stack, service, task, container, seconds: Some(seconds), until, points };
     let history = client.v1(&USAGE_HISTORY, &[]).query(&query).send().await?;
     for node in &history.silent_nodes {
         eprintln!("WARNING: the usage of `{}` is missing: {}", node.name, node.error);
     }
-    if format.is_some() {
+    if args.format.is_some() {
         return print(&(serde_json::to_string(&history).map_err(protocol)? + "\n"));
     }
     if history.total.milli_cpus.iter().all(Option::is_none) {
@@ -53,6 +43,23 @@ pub(crate) async fn usage(client: &Client, args: UsageArgs) -> Result<()> {
         return Err(CliError::refused(&text));
     }
     print(&table(&history))
+}
+
+/// The length of the time span in seconds, and its end in seconds since 1970 unless that is now.
+pub(super) fn span(args: &SpanArgs) -> Result<(u32, Option<u64>)> {
+    let now: Timestamp = SystemTime::now().into();
+    let time = |flag: &str, text: &str| {
+        let expected = "a span such as 30m, or a time such as 2026-01-02T15:04";
+        local_time::parse(text, now).ok_or_else(|| parse::invalid(flag, text, expected))
+    };
+    let until = args.until.as_deref().map(|text| time("--until", text)).transpose()?;
+    let seconds =
+        u32::try_from(until.unwrap_or(now).seconds() - time("--since", &args.since)?.seconds());
+    let seconds = seconds.ok().filter(|seconds| (1..=DAY_S).contains(seconds));
+    let expected = "a time at most 24h before the end";
+    let seconds = seconds.ok_or_else(|| parse::invalid("--since", &args.since, expected))?;
+    let until = until.map(|time| time.seconds().max(0).unsigned_abs());
+    Ok((seconds, until))
 }
 
 fn table(history: &UsageHistory) -> String {
@@ -103,7 +110,7 @@ fn mean(column: &[Option<u64>]) -> u64 {
 }
 
 /// A bar has the peak of its steps, from zero to the peak of all. A gap is a dot.
-fn chart(column: &[Option<u64>]) -> String {
+pub(super) fn chart(column: &[Option<u64>]) -> String {
     let top = u128::from(peak(column).max(1));
     let bar = |steps: &[Option<u64>]| match steps.iter().flatten().max() {
         Some(value) => BARS[((u128::from(*value) * 7 + top / 2) / top) as usize],

@@ -25,6 +25,7 @@ pub mod progress;
 pub mod restore;
 pub mod review;
 pub mod route;
+pub mod route_traffic;
 pub mod service;
 pub mod stack;
 pub mod status;

@@ -200,6 +200,7 @@ fn view() -> NetworkView {
         endpoints: vec![place(last)],
         in_rotation: true,
         last_resort: false,
+        version: 0,
         hostname: String::new(),
     };
     NetworkView {

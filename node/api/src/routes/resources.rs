@@ -1,4 +1,4 @@
-//! The history of usage and the disk of any node.
+//! The histories of usage and of requests, and the disk of any node.
 //!
 //! A manager finds the nodes in its own copy of the store. A full disk may be the reason why there is no quorum.
 
@@ -9,13 +9,16 @@ use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::ops::LocalState;
 use crate::state::Api;
+use shoal_history::requests;
 use shoal_history::usage::{KEEP_S, POINTS_MAX, Query, Select, Span, merge};
 use shoal_model::Node;
 use shoal_model::control::only_match;
 use shoal_model::query::NodeQuery;
+use shoal_model::route::RouteKey;
 use shoal_model::rpc::RpcError;
-use shoal_queries::questions::{MeasureDisk, PruneDisk, ReadUsageHistory};
+use shoal_queries::questions::{MeasureDisk, PruneDisk, ReadRequestHistory, ReadUsageHistory};
 use shoal_wire::v1::disk::{NODE_DISK, NodeDisk, NodePruned, PRUNE_NODE, PruneNode};
+use shoal_wire::v1::route_traffic::{ROUTE_TRAFFIC, RouteTraffic, TrafficQuery};
 use shoal_wire::v1::usage_history::{USAGE_HISTORY, UsageGap, UsageHistory, UsageQuery};
 
 const SPAN_DEFAULT_S: u32 = 3_600;
@@ -26,6 +29,7 @@ const SETTLE_S: u64 = 1;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&USAGE_HISTORY, Read, history),
+        v1(&ROUTE_TRAFFIC, Read, traffic),
         v1(&NODE_DISK, Read, disk),
         v1(&PRUNE_NODE, Write, prune),
     ]
@@ -39,14 +43,37 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
         None if is_single || call.query.container.is_some() => None,
         None => Some(known_nodes(&api)?),
     };
-    let nodes = api.control.nodes();
     let Some(wanted) = wanted else {
-        let own = nodes.ask(None, &question).await?;
+        let own = api.control.nodes().ask(None, &question).await?;
         return Ok(merge(&question.query, vec![(api.engine.info().await?.hostname, own)]));
     };
+    let (answers, silent_nodes) = ask_each(&api, &wanted, &question).await;
+    Ok(UsageHistory { silent_nodes, ..merge(&question.query, answers) })
+}
+
+/// Every node is asked, because any may have been an ingress node earlier in the day.
+async fn traffic(api: Api, call: V1<TrafficQuery>) -> ApiResult<RouteTraffic> {
+    let TrafficQuery { route, service, seconds, until, points } = call.query;
+    let key = route.as_deref().map(str::parse::<RouteKey>).transpose();
+    let route = key.map_err(|err| ApiError::field("route", err))?.map(|key| key.to_string());
+    let (seconds, points) = read_span(seconds, points)?;
+    let until = until.unwrap_or_else(|| crate::time::now().seconds().unsigned_abs());
+    let query = requests::Query { route, service, span: Span::including(until, seconds, points) };
+    let question = ReadRequestHistory { query, seconds };
+    let (answers, silent_nodes) = ask_each(&api, &known_nodes(&api)?, &question).await;
+    let shares = answers.into_iter().map(|(_, share)| share).collect();
+    Ok(RouteTraffic { silent_nodes, ..requests::merge(&question.query, shares) })
+}
+
+/// The answers with the names of their nodes, and the nodes that gave none.
+async fn ask_each<Q: NodeQuery>(
+    api: &Api,
+    nodes: &[Node],
+    question: &Q,
+) -> (Vec<(String, Q::Answer)>, Vec<UsageGap>) {
     let mut answers = Vec::new();
     let mut silent_nodes = Vec::new();
-    for (node, answer) in nodes.ask_all(&wanted, &question).await {
+    for (node, answer) in api.control.nodes().ask_all(nodes, question).await {
         let name = node.display_name();
         match answer {
             Ok(answer) => answers.push((name, answer)),
@@ -55,7 +82,7 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
             }
         }
     }
-    Ok(UsageHistory { silent_nodes, ..merge(&question.query, answers) })
+    (answers, silent_nodes)
 }
 
 fn read_query(asked: &UsageQuery) -> ApiResult<ReadUsageHistory> {
@@ -77,6 +104,14 @@ fn read_query(asked: &UsageQuery) -> ApiResult<ReadUsageHistory> {
         let text = "invalid query: give only one of `stack`, `service`, `task` and `container`";
         return Err(ApiError::bad_request(text));
     }
+    let (seconds, points) = read_span(seconds, points)?;
+    let now_s = crate::time::now().seconds().unsigned_abs().saturating_sub(SETTLE_S);
+    let span = Span::new(until.unwrap_or(now_s), seconds, points);
+    Ok(ReadUsageHistory { query: Query { select, span }, seconds })
+}
+
+/// The length of a span and the number of its steps, with their defaults.
+fn read_span(seconds: Option<u32>, points: Option<u32>) -> ApiResult<(u32, u32)> {
     let seconds = seconds.unwrap_or(SPAN_DEFAULT_S);
     let points = points.unwrap_or(POINTS_DEFAULT);
     for (field, value, max) in [("seconds", seconds, KEEP_S), ("points", points, POINTS_MAX)] {
@@ -84,9 +119,7 @@ fn read_query(asked: &UsageQuery) -> ApiResult<ReadUsageHistory> {
             return Err(ApiError::field(field, format!("expected a number from 1 to {max}")));
         }
     }
-    let now_s = crate::time::now().seconds().unsigned_abs().saturating_sub(SETTLE_S);
-    let span = Span::new(until.unwrap_or(now_s), seconds, points);
-    Ok(ReadUsageHistory { query: Query { select, span }, seconds })
+    Ok((seconds, points))
 }
 
 async fn disk(api: Api, call: V1) -> ApiResult<NodeDisk> {

@@ -1,7 +1,9 @@
-//! Connects the proxy's handle to the engine, which knows who has published a port.
+//! Connects the proxy's handle to the engine, which knows who has published a port, and to those who read its counts.
 
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use shoal_engine::{EngineHandle, EngineOptions, ListFilter};
+use shoal_history::requests::Taken;
 use shoal_ingress::{ProxyHandle, ProxyOptions};
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_overlay_net::Transport;
@@ -17,6 +19,14 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
         access_log: options.data_root.join(ACCESS_LOG),
         port_holder: Box::new(move |port| publisher(engine.clone(), port).boxed()),
     })
+}
+
+/// Where the history gets the proxy's requests from.
+pub(crate) fn request_source(proxy: ProxyHandle) -> impl Fn() -> BoxFuture<'static, Taken> + Send {
+    move || {
+        let proxy = proxy.clone();
+        async move { proxy.take_requests().await }.boxed()
+    }
 }
 
 /// The service or container that has published a TCP port. Its socket would only lead to the daemon or to netd.

@@ -1,16 +1,17 @@
 //! A day of the usage of this machine and of its containers. See docs/reference/usage.md.
 
-mod files;
+pub(crate) mod files;
 mod machine;
 mod sample;
 mod sampler;
 mod series;
 
-pub use files::KEEP_S;
+pub use crate::day::KEEP_S;
 pub use machine::{disk_space, machine_reading};
 pub use sample::{Sample, Subject, Values};
 pub use series::{POINTS_MAX, Query, Select, Span, merge};
 
+use crate::day::next_tick;
 use files::Writer;
 use futures_util::future::BoxFuture;
 use sampler::Sampler;
@@ -19,13 +20,13 @@ use shoal_engine::{EngineHandle, ListFilter};
 use shoal_wire::v1::usage_history::UsageHistory;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
 /// The longest time between two samples.
 pub const PERIOD_MAX: Duration = Duration::from_secs(60);
 /// Queries that read the files at a time, so that open dashboards can't take all processors from the containers.
-const READS_AT_ONCE_MAX: usize = 2;
+pub(crate) const READS_AT_ONCE_MAX: usize = 2;
 
 /// Takes the samples, and answers queries about them. Clones share both.
 #[derive(Clone)]
@@ -107,14 +108,4 @@ impl Recording {
         }
         self.is_failing = written.is_err();
     }
-}
-
-/// Waits for the next multiple of the period on the clock, and returns it. All nodes then have their samples for a step at
-/// the same moment, so that a sum over them does not dip at its end.
-async fn next_tick(period_s: u64) -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    // A round that follows too soon after a late one, or after a clock that was set back, would measure noise.
-    let at_s = ((now + Duration::from_secs(period_s) / 2).as_secs() / period_s + 1) * period_s;
-    tokio::time::sleep(Duration::from_secs(at_s).saturating_sub(now)).await;
-    at_s
 }

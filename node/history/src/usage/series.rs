@@ -52,17 +52,35 @@ impl Span {
         Self { start_s: first * u64::from(step_s), step_s, points }
     }
 
+    /// As [`Self::new`], but the last step is the one that `until_s` lies in. That suits sums, which need no whole step.
+    pub fn including(until_s: u64, seconds: u32, points: u32) -> Self {
+        let step_s = Self::new(until_s, seconds, points).step_s;
+        Self::new(until_s.saturating_add(u64::from(step_s) - 1), seconds, points)
+    }
+
+    /// The length of a step in seconds.
+    pub(crate) const fn step_s(self) -> u32 {
+        self.step_s
+    }
+
+    /// The step that ends at `at_s`, or else the next to end after it. `None` outside of the span.
+    pub(crate) fn step_of(self, at_s: u64) -> Option<usize> {
+        let elapsed = at_s.checked_sub(self.start_s)?.checked_sub(1)?;
+        let step = usize::try_from(elapsed.checked_div(self.step_s.into())?).ok()?;
+        (step < self.points()).then_some(step)
+    }
+
     /// The time at which `steps` steps have passed.
-    fn after(self, steps: usize) -> u64 {
+    pub(crate) fn after(self, steps: usize) -> u64 {
         self.start_s.saturating_add(steps as u64 * u64::from(self.step_s))
     }
 
-    fn points(self) -> usize {
+    pub(crate) fn points(self) -> usize {
         self.points.min(POINTS_MAX) as usize
     }
 
     /// Its first and its last second.
-    pub(super) fn bounds(self) -> (u64, u64) {
+    pub(crate) fn bounds(self) -> (u64, u64) {
         (self.start_s, self.after(self.points()))
     }
 

@@ -87,6 +87,7 @@ pub(crate) fn backends(port: u16, numbers: &[u8]) -> Backends {
         task_id: TaskId::from_bits(u128::from(port) << 8 | u128::from(*number)),
         addr: [127, 0, 0, *number].into(),
         is_canary: false,
+        version: 1,
     };
     Backends { tasks: numbers.iter().map(task).collect(), canary_percent: 0 }
 }

@@ -1,0 +1,168 @@
+//! A day of samples on disk, and the moments at which they are taken. All but [`next_tick`] blocks.
+//!
+//! A file is named by the time of its first sample, and holds at most an hour. It is a row of frames, each with its length
+//! in four bytes before it. Nothing is synced, and no file is appended to after a restart or a failed write. So damage
+//! can only be at the end of a file, and a reader stops there.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use shoal_model::codec;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// How long samples are kept.
+pub const KEEP_S: u32 = 24 * 3_600;
+const FILE_SPAN_S: u64 = 3_600;
+pub(crate) const FILE_BYTES_MAX: u64 = 2 << 20;
+/// A file takes at least one block, so a daemon that restarts all day can't make more than a bounded number.
+pub(crate) const BLOCK_BYTES: u64 = 4_096;
+
+/// Appends samples about subjects of the type `S`, and removes old ones.
+pub(crate) struct Writer<S> {
+    dir: PathBuf,
+    bytes_max: u64,
+    open: Option<OpenFile<S>>,
+}
+
+struct OpenFile<S> {
+    file: File,
+    start_s: u64,
+    bytes: u64,
+    places: BTreeMap<Arc<S>, usize>,
+}
+
+/// The values of one frame. A subject is described once in a file, and later frames refer to it by its place in that order.
+pub(crate) struct Rows<S, V> {
+    pub(crate) new_subjects: Vec<Arc<S>>,
+    pub(crate) values: Vec<(usize, V)>,
+}
+
+impl<S: Ord> Writer<S> {
+    /// With more than `bytes_max` in all files, the oldest hours go early.
+    pub(crate) const fn new(dir: PathBuf, bytes_max: u64) -> Self {
+        Self { dir, bytes_max, open: None }
+    }
+
+    /// Writes the frame that `frame` makes of the values. After an error it is lost, and the next one begins a new file.
+    pub(crate) fn append<V: Copy, F: Serialize>(
+        &mut self,
+        at_s: u64,
+        values: &[(Arc<S>, V)],
+        frame: impl FnOnce(Rows<S, V>) -> F,
+    ) -> io::Result<()> {
+        let fits = |open: &OpenFile<S>| {
+            let span = open.start_s..open.start_s + FILE_SPAN_S;
+            open.bytes < FILE_BYTES_MAX && span.contains(&at_s)
+        };
+        let mut open = match self.open.take().filter(fits) {
+            Some(open) => open,
+            None => self.begin(at_s)?,
+        };
+        let frame = frame(open.rows(values));
+        if let Err(err) = open.append(&frame) {
+            if open.bytes == 0 {
+                // A full disk must not be left with an empty file for each period.
+                fs::remove_file(self.dir.join(open.start_s.to_string()))?;
+            }
+            return Err(err);
+        }
+        self.open = Some(open);
+        Ok(())
+    }
+
+    fn begin(&self, start_s: u64) -> io::Result<OpenFile<S>> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        let mut bytes = FILE_BYTES_MAX;
+        for (first_s, path) in files(&self.dir)?.into_iter().rev() {
+            bytes += fs::metadata(&path).map_or(0, |file| file.len()).max(BLOCK_BYTES);
+            let is_old = first_s.saturating_add(FILE_SPAN_S + u64::from(KEEP_S)) < start_s;
+            if is_old || bytes > self.bytes_max {
+                fs::remove_file(path)?;
+            }
+        }
+        let file = File::create(self.dir.join(start_s.to_string()))?;
+        Ok(OpenFile { file, start_s, bytes: 0, places: BTreeMap::new() })
+    }
+}
+
+impl<S: Ord> OpenFile<S> {
+    fn rows<V: Copy>(&mut self, values: &[(Arc<S>, V)]) -> Rows<S, V> {
+        let mut rows = Rows { new_subjects: Vec::new(), values: Vec::new() };
+        for (subject, value) in values {
+            let next = self.places.len();
+            let place = *self.places.entry(Arc::clone(subject)).or_insert(next);
+            rows.new_subjects.extend((place == next).then(|| Arc::clone(subject)));
+            rows.values.push((place, *value));
+        }
+        rows
+    }
+
+    fn append(&mut self, frame: &impl Serialize) -> io::Result<()> {
+        let body = codec::encode(frame).map_err(io::Error::other)?;
+        let length = u32::try_from(body.len()).map_err(io::Error::other)?;
+        self.file.write_all(&[&length.to_le_bytes()[..], &body[..]].concat())?;
+        self.bytes += u64::from(length) + 4;
+        Ok(())
+    }
+}
+
+impl<S, V> Rows<S, V> {
+    /// The values with their subjects. `known` has those of the file's earlier frames, and gets the new ones.
+    pub(crate) fn resolve(self, known: &mut Vec<Arc<S>>) -> Vec<(Arc<S>, V)> {
+        known.extend(self.new_subjects);
+        let named = |(place, value): (usize, V)| Some((Arc::clone(known.get(place)?), value));
+        self.values.into_iter().filter_map(named).collect()
+    }
+}
+
+/// The files with the times of their first samples, oldest first.
+pub(crate) fn files(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let named =
+        |entry: fs::DirEntry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path()));
+    let mut files: Vec<_> = fs::read_dir(dir)?.flatten().filter_map(named).collect();
+    files.sort();
+    Ok(files)
+}
+
+/// Visits the frames of the files that may have samples between the two times, each with the subjects for
+/// [`Rows::resolve`]. What can't be read is left out.
+pub(crate) fn read<S, F: DeserializeOwned>(
+    dir: &Path,
+    (from_s, to_s): (u64, u64),
+    mut visit: impl FnMut(F, &mut Vec<Arc<S>>),
+) {
+    for (first_s, path) in files(dir).unwrap_or_default() {
+        if first_s > to_s || first_s.saturating_add(FILE_SPAN_S) < from_s {
+            continue;
+        }
+        let mut bytes = Vec::new();
+        let read = |file: File| file.take(2 * FILE_BYTES_MAX).read_to_end(&mut bytes);
+        if let Err(err) = File::open(&path).and_then(read) {
+            tracing::debug!(%err, path = %path.display(), "failed to read a file of the history");
+        }
+        let mut known = Vec::new();
+        let mut unread = &bytes[..];
+        while let Some((length, rest)) = unread.split_first_chunk()
+            && let Some((body, rest)) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+            && let Ok(frame) = codec::decode(body)
+        {
+            visit(frame, &mut known);
+            unread = rest;
+        }
+    }
+}
+
+/// Waits for the next multiple of the period on the clock, and returns it. All nodes then have their samples for a step at
+/// the same moment, so that a sum over them does not dip at its end.
+pub(crate) async fn next_tick(period_s: u64) -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    // A round that follows too soon after a late one, or after a clock that was set back, would measure noise.
+    let at_s = ((now + Duration::from_secs(period_s) / 2).as_secs() / period_s + 1) * period_s;
+    tokio::time::sleep(Duration::from_secs(at_s).saturating_sub(now)).await;
+    at_s
+}

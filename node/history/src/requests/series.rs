@@ -1,0 +1,170 @@
+//! From the samples of requests to a node's share of an answer, and from the shares of all nodes to one answer. Pure.
+
+use crate::usage::Span;
+use serde::{Deserialize, Serialize};
+use shoal_model::error::printable;
+use shoal_model::request_counts::{RequestCounts, RequestSubject};
+use shoal_wire::v1::route_traffic::{RouteTraffic, TrafficSeries, TrafficTotal};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most routes and versions of one answer. With all their steps, they fit into a worker's frame.
+const SERIES_MAX: usize = 100;
+/// Characters of the name of a route or a service that are kept.
+const NAME_CHARS_MAX: usize = 255;
+
+/// What a node is asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// `HOST` for all routes of a host, or `HOST/PATH` for those at and below that path.
+    pub route: Option<String>,
+    /// The name of a service.
+    pub service: Option<String>,
+    pub span: Span,
+}
+
+/// The requests of each step that has any.
+type Steps = BTreeMap<usize, RequestCounts>;
+
+/// One node's part of an answer. It is only that node's claim.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Share {
+    series: Vec<(Arc<RequestSubject>, Steps)>,
+    /// The quietest series were left out.
+    is_truncated: bool,
+}
+
+impl Query {
+    pub(super) fn wants(&self, subject: &RequestSubject) -> bool {
+        // The name of a route from Traefik's labels may say more than a host and a path.
+        let name = subject.route.trim_start_matches("http://");
+        let is_below = |wanted: &String| {
+            let rest = name.strip_prefix(wanted.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '$', '[']))
+        };
+        self.route.as_ref().is_none_or(is_below)
+            && self.service.as_ref().is_none_or(|wanted| *wanted == subject.service)
+    }
+}
+
+/// Adds requests up. Its memory follows the requests that came, not the number of names times the number of steps.
+#[derive(Default)]
+pub(super) struct Fold(BTreeMap<Arc<RequestSubject>, Steps>);
+
+impl Fold {
+    pub(super) fn count(
+        &mut self,
+        subject: Arc<RequestSubject>,
+        step: usize,
+        counts: &RequestCounts,
+    ) {
+        self.0.entry(subject).or_default().entry(step).or_default().include(counts);
+    }
+
+    /// Keeps the series with the most requests, in the order of their subjects.
+    pub(super) fn finish(self) -> Share {
+        let mut series = Vec::from_iter(self.0);
+        let is_truncated = series.len() > SERIES_MAX;
+        series.sort_by_cached_key(|(_, steps)| Reverse(sum(steps).requests()));
+        series.truncate(SERIES_MAX);
+        series.sort_by(|one, other| one.0.cmp(&other.0));
+        Share { series, is_truncated }
+    }
+}
+
+/// The subject with names that are bounded, and safe to show.
+pub(super) fn checked_subject(subject: &RequestSubject) -> RequestSubject {
+    RequestSubject {
+        route: printable(&subject.route, NAME_CHARS_MAX),
+        service: printable(&subject.service, NAME_CHARS_MAX),
+        version: subject.version,
+    }
+}
+
+/// Adds up the shares of nodes. Whatever they hold, the result has columns of the right length, a bounded number of
+/// series, and printable names.
+pub fn merge(query: &Query, shares: Vec<Share>) -> RouteTraffic {
+    let points = query.span.points();
+    let was_truncated = shares.iter().any(|share| share.is_truncated);
+    let mut fold = Fold::default();
+    for (subject, steps) in shares.iter().flat_map(|share| share.series.iter().take(SERIES_MAX)) {
+        let subject = Arc::new(checked_subject(subject));
+        for (step, counts) in steps.range(..points) {
+            fold.count(Arc::clone(&subject), *step, counts);
+        }
+    }
+    let all = fold.finish();
+    RouteTraffic {
+        times: (1..=points).map(|steps| query.span.after(steps)).collect(),
+        step_seconds: query.span.step_s(),
+        series: all.series.iter().map(|(subject, steps)| columns(subject, steps, points)).collect(),
+        truncated: was_truncated || all.is_truncated,
+        silent_nodes: Vec::new(),
+    }
+}
+
+fn columns(subject: &RequestSubject, steps: &Steps, points: usize) -> TrafficSeries {
+    let each = || (0..points).map(|step| steps.get(&step).map(total));
+    TrafficSeries {
+        route: subject.route.clone(),
+        service: subject.service.clone(),
+        version: subject.version,
+        total: total(&sum(steps)),
+        requests: each().map(|step| step.map_or(0, |step| step.requests)).collect(),
+        errors: each().map(|step| step.map_or(0, |step| step.errors)).collect(),
+        p95_ms: each().map(|step| step.map(|step| step.p95_ms)).collect(),
+    }
+}
+
+fn sum(steps: &Steps) -> RequestCounts {
+    let mut sum = RequestCounts::default();
+    steps.values().for_each(|counts| sum.include(counts));
+    sum
+}
+
+fn total(counts: &RequestCounts) -> TrafficTotal {
+    let [.., client_errors, errors] = counts.responses;
+    TrafficTotal {
+        requests: counts.requests(),
+        client_errors,
+        errors,
+        abandoned: counts.abandoned,
+        mean_us: counts.duration_sum_us.checked_div(counts.requests()).unwrap_or(0),
+        p50_ms: counts.percentile_ms(50),
+        p95_ms: counts.percentile_ms(95),
+        p99_ms: counts.percentile_ms(99),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hostile_share_is_cut_to_shape() {
+        let counts = RequestCounts {
+            responses: [u64::MAX; 5],
+            durations: [u64::MAX; 12],
+            ..RequestCounts::default()
+        };
+        let series = |number| {
+            let subject = RequestSubject {
+                route: format!("\x1b[2J{number}"),
+                service: String::new(),
+                version: None,
+            };
+            (Arc::new(subject), Steps::from([(1, counts), (usize::MAX, counts)]))
+        };
+        let share = Share { series: (0..1_000).map(series).collect(), is_truncated: false };
+        let query = Query { route: None, service: None, span: Span::new(20, 20, 2) };
+        let merged = merge(&query, vec![share.clone(), share]);
+        assert_eq!(merged.series.len(), SERIES_MAX);
+        assert!(
+            merged
+                .series
+                .iter()
+                .all(|row| row.requests == [0, u64::MAX] && !row.route.contains('\x1b'))
+        );
+    }
+}

@@ -1,0 +1,46 @@
+//! Counts the requests of a route by the version that got them, for the node's history.
+
+use parking_lot::Mutex;
+use shoal_model::request_counts::RequestCounts;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// The requests of one route since they were last taken. The key is `None` if no task was chosen.
+#[derive(Default)]
+pub(crate) struct Tallies(Mutex<BTreeMap<Option<u64>, RequestCounts>>);
+
+/// One request. It is counted when this is dropped, and so also if its client leaves before the answer.
+pub(crate) struct Tally<'a> {
+    tallies: &'a Tallies,
+    started: Instant,
+    version: Mutex<Option<u64>>,
+    status: Option<u16>,
+}
+
+impl Tallies {
+    pub(crate) fn begin(&self, started: Instant) -> Tally<'_> {
+        Tally { tallies: self, started, version: Mutex::new(None), status: None }
+    }
+
+    pub(crate) fn take(&self) -> BTreeMap<Option<u64>, RequestCounts> {
+        std::mem::take(&mut *self.0.lock())
+    }
+}
+
+impl Tally<'_> {
+    /// The request goes to a task of this version. After a retry, the last one counts.
+    pub(crate) fn goes_to(&self, version: u64) {
+        *self.version.lock() = Some(version);
+    }
+
+    pub(crate) fn answered(mut self, status: u16) {
+        self.status = Some(status);
+    }
+}
+
+impl Drop for Tally<'_> {
+    fn drop(&mut self) {
+        let one = RequestCounts::one(self.status, self.started.elapsed());
+        self.tallies.0.lock().entry(*self.version.get_mut()).or_default().include(&one);
+    }
+}
