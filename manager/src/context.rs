@@ -4,6 +4,7 @@ use crate::claims::Budgets;
 use crate::consensus::{Consensus, ProposeError, WallClock};
 use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
+use crate::rules::ingress_ports::Standings;
 use crate::rules::{Failure, IdSource};
 use crate::store::{State, Store};
 use crate::volume_feeds::VolumeFeeds;
@@ -41,6 +42,8 @@ pub struct Context {
     pub judgements: Judgements,
     /// The condition `quorum_lost`, while this manager has it. All others are in the store: `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
+    /// What the checks of ingress nodes have found, while this manager leads.
+    pub ingress: watch::Sender<Standings>,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not lose for ever.
@@ -69,6 +72,7 @@ impl Context {
             volume_feeds: VolumeFeeds::default(),
             judgements: Judgements::default(),
             lost_quorum: watch::Sender::new(None),
+            ingress: watch::Sender::default(),
             budgets: Budgets::default(),
             turns: Arc::default(),
             author: None,

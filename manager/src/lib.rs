@@ -92,6 +92,7 @@
 //! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the conditions that
 //!   last. Each manager detects a lost quorum by itself, because there is no leader then. Conditions only inform: no
 //!   decision depends on one. Text from another program goes into a condition's quote, and never into its reason.
+//! * `ingress_checks` asks ingress nodes whether their ports are open and their tasks answer. Only conditions follow from that.
 //! * `events` has the one mapping from the changes of the store to events.
 //! * `alerts` sends conditions to receivers. A message is stored before it is sent: in Raft, or in the file
 //!   `raft/alerts` if the quorum is lost. Nothing else waits for a receiver. The path of a receiver's URL may be a
@@ -110,6 +111,7 @@ pub mod control;
 pub mod dispatcher;
 pub mod events;
 mod images;
+mod ingress_checks;
 mod issuer;
 pub mod judgements;
 pub mod loops;

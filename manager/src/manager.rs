@@ -417,6 +417,9 @@ impl ManagerHandle {
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
         if let Some(sources) = &parts.sources {
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
+            parts.tasks.spawn(
+                crate::ingress_checks::run(parts.context.clone(), sources.nodes.clone()).boxed(),
+            );
         }
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());

@@ -160,6 +160,10 @@ kinds! {
     RoutesUnreviewed = "routes_unreviewed",
     /// A route of a service, or its canary, fails a large share of its requests.
     RouteFailing = "route_failing",
+    /// No task of a service answers at the port of a route.
+    RouteUnanswered = "route_unanswered",
+    /// Visitors can't reach port 80 or 443 of an ingress node, or there is no such node.
+    RoutePortsClosed = "route_ports_closed",
 }
 
 impl ConditionKind {

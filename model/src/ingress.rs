@@ -90,6 +90,27 @@ pub struct SiteCertificate {
 pub struct ProxyCounters {
     pub routes: BTreeMap<RouteKey, RouteCounters>,
     pub tasks: BTreeMap<TaskId, TaskCounters>,
+    #[serde(default, with = "Added::<9, 286>")]
+    pub health: ProxyHealth,
+}
+
+/// Whether visitors reach a proxy, and whether it reaches tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProxyHealth {
+    pub outages: Vec<Outage>,
+    /// For each of [`PROXY_PORTS`], the connections from other machines whose client has said something.
+    pub arrivals: [u64; 2],
+}
+
+/// A service has ready tasks, and none of them answers at a port that its routes lead to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    pub service_id: ServiceId,
+    pub port: u16,
+    /// Every task refuses connections. Otherwise some can't be reached, or take a connection and stay silent.
+    pub is_refused: bool,
+    /// One of these tasks has answered before, so they are not just slow to start.
+    pub has_answered: bool,
 }
 
 /// The requests of one route.

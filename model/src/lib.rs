@@ -57,6 +57,7 @@ pub mod history;
 pub mod id;
 pub mod images;
 pub mod ingress;
+pub mod ingress_check;
 pub mod level;
 mod meta;
 pub mod mount;

@@ -73,6 +73,10 @@ pub enum Method {
     MissingPaths = 91,
     /// The requests that the node's proxy has had in the last day.
     RequestHistory = 110,
+    /// The state of the node's proxy and of its ports ([`crate::ingress_check::CheckIngress`]).
+    CheckIngress = 111,
+    /// The node tries the ports of an ingress node ([`crate::ingress_check::ConnectToIngress`]).
+    ConnectToIngress = 112,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -93,7 +97,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 36] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -128,6 +132,8 @@ impl Method {
         Self::ListBackups,
         Self::ReadBackup,
         Self::RequestHistory,
+        Self::CheckIngress,
+        Self::ConnectToIngress,
     ];
 
     /// The one table of who may call what.
@@ -166,6 +172,8 @@ impl Method {
             | Self::ListBackups
             | Self::ReadBackup
             | Self::RequestHistory
+            | Self::CheckIngress
+            | Self::ConnectToIngress
             | Self::Reach => Access::Manager,
         }
     }

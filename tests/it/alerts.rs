@@ -45,6 +45,11 @@ fn root_alerts_tell_of_a_route_that_fails_its_requests() {
 }
 
 #[test]
+fn root_alerts_tell_of_routes_without_an_answer_and_of_closed_ports() {
+    story(1, "manager1 routes");
+}
+
+#[test]
 fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
     story(1, "manager1 alertmanager");
 }

@@ -128,7 +128,9 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::ControlWatch => vec![frames!(WatchRequest::default())],
         Method::TaskLogs => vec![frames!(LogsRequest::default())],
         Method::Events => vec![frames!("{}")],
-        Method::RaftMembers | Method::NetCheck | Method::Usage => vec![frames!(())],
+        Method::RaftMembers | Method::NetCheck | Method::Usage | Method::CheckIngress => {
+            vec![frames!(())]
+        }
         Method::Resources => {
             vec![frames!(r#"{"Prune":{"request":{"AllImages":true},"author":""}}"#)]
         }
@@ -137,6 +139,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RequestHistory => {
             vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32))]
         }
+        Method::ConnectToIngress => vec![frames!(std::net::IpAddr::from([127, 0, 0, 1]))],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],

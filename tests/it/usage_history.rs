@@ -9,6 +9,11 @@ fn root_a_manager_shows_the_usage_of_any_node_and_prunes_its_disk() {
 }
 
 #[test]
+fn root_requests_are_kept_by_version_beyond_their_leader_and_a_stopped_service_shows_its_page() {
+    story(3, 1, "traffic");
+}
+
+#[test]
 fn root_usage_and_prune_need_no_quorum() {
     story(2, 1, "usage no_quorum");
 }

@@ -87,7 +87,7 @@ fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option
 }
 
 /// Whether the node has announced its absence, and not too long ago.
-fn is_restarting(inputs: &Inputs<'_>, node: &Node) -> bool {
+pub(super) fn is_restarting(inputs: &Inputs<'_>, node: &Node) -> bool {
     let is_held = node.hold_until.is_some() && !node.is_down();
     (is_held || node.is_shutting_down())
         && inputs.now.since(node.meta.updated_at) < PLANNED_ABSENCE_MAX

@@ -1,6 +1,7 @@
 //! What the rules are given, and what they return.
 
 use crate::consensus::Member;
+use crate::rules::ingress_ports::Standings;
 use crate::rules::judge::Alarms;
 use crate::store::State;
 use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
@@ -33,6 +34,7 @@ pub(crate) struct Memory {
     pub(crate) members: Vec<Member>,
     /// For each connected node, the peers that do not answer its probes.
     pub(crate) suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    pub(crate) ingress: Standings,
 }
 
 /// A symptom. It becomes a condition once it has lasted for `grace`.

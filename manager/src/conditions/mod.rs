@@ -12,6 +12,8 @@ mod failover;
 mod inputs;
 mod jobs;
 pub(crate) mod lost_quorum;
+mod outages;
+mod ports;
 mod rehearsals;
 mod releases;
 mod replicas;
@@ -33,6 +35,7 @@ pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
         Subject::Cluster => state.cluster().map(|cluster| {
             let mut found = cluster::of_cluster(inputs, cluster);
             found.push(routes::unreviewed(inputs));
+            found.push(ports::closed(inputs));
             found
         }),
         Subject::Node(id) => state.node(id).map(|node| cluster::of_node(inputs, node)),

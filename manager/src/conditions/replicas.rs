@@ -70,6 +70,17 @@ pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<Place<'a>> 
     open.collect()
 }
 
+/// The time for its start that the task's spec grants.
+pub(super) fn start_period(task: &Task) -> Duration {
+    let health_ns =
+        task.spec.container.healthcheck.as_ref().map(|healthcheck| healthcheck.start_period_ns);
+    let liveness_ms = task.spec.liveness.as_ref().map(|liveness| liveness.start_period_ms);
+    health_ns
+        .map(Duration::from_nanos)
+        .max(liveness_ms.map(Duration::from_millis))
+        .unwrap_or_default()
+}
+
 impl<'a> Place<'a> {
     pub(super) fn wanted(&self) -> impl DoubleEndedIterator<Item = &'a Task> {
         self.tasks.iter().copied().filter(|task| task.desired <= TaskState::Running)
@@ -158,12 +169,7 @@ impl<'a> Place<'a> {
 
     fn is_starting(&self, task: &Task, now: Timestamp) -> bool {
         let status = &task.status;
-        let health_ns =
-            task.spec.container.healthcheck.as_ref().map(|healthcheck| healthcheck.start_period_ns);
-        let liveness_ms = task.spec.liveness.as_ref().map(|liveness| liveness.start_period_ms);
-        let granted =
-            health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
-        let limit = STEP_MAX.saturating_add(granted.unwrap_or_default());
+        let limit = STEP_MAX.saturating_add(start_period(task));
         let has_failed =
             |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
         let is_retry = task.not_before.is_some() || self.last_end(task).is_some_and(has_failed);

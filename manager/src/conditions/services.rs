@@ -37,6 +37,11 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         Some(_) => found.extend(jobs::of(inputs, &about, service, &places)),
         None => found.push(missing_replicas(inputs, &about, service, &places, &crashes)),
     }
+    let is_reported = found.iter().flatten().map(|finding| &finding.condition).any(|condition| {
+        matches!(condition.kind, Kind::ReplicasMissing | Kind::CrashLoop)
+            && condition.severity == Severity::Critical
+    });
+    found.push(super::outages::unanswered(inputs, &about, service, is_reported));
     found
 }
 

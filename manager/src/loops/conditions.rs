@@ -25,6 +25,8 @@ const FINDING_PERIOD: Duration = Duration::from_secs(5);
 const REWORDING_PERIOD: Duration = Duration::from_secs(10);
 /// A broken path counts as mended after this long. Nodes must first report to a new leader, or in a new feed.
 const PATH_LINGER: Duration = Duration::from_secs(5);
+/// The same for what the checks of ingress nodes find. A new leader must ask them, and a new task must be checked.
+const CHECK_LINGER: Duration = Duration::from_secs(10);
 
 /// The leader's loop that begins, rewords and ends conditions.
 pub(crate) struct ConditionLoop {
@@ -59,8 +61,10 @@ impl ConditionLoop {
         let mut findings = derive(inputs, subject);
         findings
             .retain(|found| found.condition.kind.feature_level() <= inputs.state.feature_level());
-        let has_peers = subject == Subject::Cluster && inputs.state.nodes().nth(1).is_some();
-        let mut waits = Vec::from_iter(has_peers.then_some(MEMORY_PERIOD));
+        let has_memory = subject == Subject::Cluster
+            && (inputs.state.nodes().nth(1).is_some()
+                || inputs.state.services_routed().next().is_some());
+        let mut waits = Vec::from_iter(has_memory.then_some(MEMORY_PERIOD));
         waits.extend(findings.first().map(|_| FINDING_PERIOD));
         for &kind in ConditionKind::ALL {
             let at = findings.iter().position(|finding| finding.condition.kind == kind);
@@ -80,12 +84,11 @@ impl ConditionLoop {
                     (StoreAction::Create(Object::Condition(condition)), grace)
                 }
                 (Some(_), None) => {
-                    let is_path = kind == ConditionKind::MeshPathBroken;
                     let end = StoreAction::Remove {
                         key: ObjectKey::Condition(kind, subject),
                         version: None,
                     };
-                    (end, if is_path { PATH_LINGER } else { Duration::ZERO })
+                    (end, linger(kind))
                 }
             };
             match grace.saturating_sub(now.elapsed.saturating_sub(since.elapsed)) {
@@ -100,6 +103,15 @@ impl ConditionLoop {
             Some(wait) => self.alarms.insert(subject, now.elapsed + wait),
             None => self.alarms.remove(&subject),
         };
+    }
+}
+
+/// How long a condition outlasts its symptom.
+fn linger(kind: ConditionKind) -> Duration {
+    match kind {
+        ConditionKind::MeshPathBroken => PATH_LINGER,
+        ConditionKind::RouteUnanswered | ConditionKind::RoutePortsClosed => CHECK_LINGER,
+        _ => Duration::ZERO,
     }
 }
 
@@ -141,6 +153,10 @@ impl Reconciler for ConditionLoop {
             let decided = stack.deployment.members.iter().filter(|member| member.fate.is_some());
             self.dirty.extend(decided.filter_map(|member| member.id).map(Subject::Service));
         }
+        if matches!(change.newest(), Some(Entity::Service(service)) if !service.spec.routes.is_empty())
+        {
+            self.dirty.insert(Subject::Cluster);
+        }
         if let Some(Entity::Volume(volume)) = change.newest() {
             self.dirty.extend(volume.status.together.iter().map(|id| Subject::Volume(*id)));
         }
@@ -175,9 +191,9 @@ impl Reconciler for ConditionLoop {
         if !due.is_empty() {
             self.next_pass = now.elapsed + SPACING;
         }
-        // Only the rules of the cluster as a whole read the memory.
-        let memory =
-            if due.contains(&Subject::Cluster) { (self.memory)() } else { Memory::default() };
+        let memory = if due.is_empty() { Memory::default() } else { (self.memory)() };
+        let outages = memory.ingress.values().flat_map(|standing| &standing.outages);
+        due.extend(outages.map(|outage| Subject::Service(outage.service_id)));
         let failing = self.failing.seen().cloned().unwrap_or_default();
         let inputs = Inputs { state, memory: &memory, failing: &failing, now: now.wall };
         due.into_iter().for_each(|subject| self.look(&inputs, subject, now, &mut pass));

@@ -71,7 +71,12 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), allocator).boxed());
     let consensus = context.consensus.clone();
     let netfeeds = context.netfeeds.clone();
-    let memory = move || Memory { members: consensus.members(), suspects: netfeeds.suspects() };
+    let ingress = context.ingress.subscribe();
+    let memory = move || Memory {
+        members: consensus.members(),
+        suspects: netfeeds.suspects(),
+        ingress: ingress.borrow().clone(),
+    };
     let conditions = conditions::ConditionLoop::new(memory).following(&context.judgements);
     loops.spawn(runner::run(context.clone(), conditions).boxed());
     while let Some(ended) = loops.join_next().await {

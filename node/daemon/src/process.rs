@@ -248,6 +248,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         journal: events.journal().clone(),
         usage: Recorder::new(data_root),
         requests: RequestRecorder::new(data_root),
+        proxy: Arc::new(crate::linux::QueriedProxy(proxy.clone())),
         runtime: tokio::runtime::Handle::current(),
     };
     let this_node = ThisNode { responder, tunnels };

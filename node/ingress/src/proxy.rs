@@ -101,6 +101,7 @@ struct Control {
 
 impl Control {
     async fn run(mut self, mut keeper: UnixStream) -> io::Result<()> {
+        self.proxy.check_tasks();
         let mut is_drained = self.is_drained.subscribe();
         let mut dismissal = signal(SignalKind::user_defined1())?;
         loop {

@@ -69,11 +69,16 @@ impl Exchange<'_> {
                 self.limits.unacknowledged
             }));
             let attempt = lease.task.meter.begin(self.origin);
+            // The head of a stream of gRPC may take any time.
+            if !self.is_http2 {
+                lease.task.vitals.asked(self.target.port);
+            }
             let sent = self.answer(&mut link, request, progress.as_deref()).await;
             let mut error = match sent {
                 Some(Ok(response)) => {
                     lease.task.count(response.status().is_server_error());
                     attempt.end(response.status().is_server_error());
+                    lease.task.vitals.answered(self.target.port);
                     // A download can't be repeated, and must outlast a short loss of packets.
                     let length = response.body().size_hint().exact();
                     if length.is_none_or(|length| length > BUFFER_BYTES as u64)
@@ -215,7 +220,7 @@ fn is_unreachable(error: &io::Error) -> bool {
 }
 
 /// Whether this machine lacks a port, a descriptor or memory. The task's idle connections are then all the more needed.
-fn is_local(error: &io::Error) -> bool {
+pub(crate) fn is_local(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionRefused, ConnectionReset};
     !is_unreachable(error) && !matches!(error.kind(), ConnectionRefused | ConnectionReset)
 }

@@ -11,6 +11,7 @@
 //! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
 //! * `service` chooses a task. `exchange` sends it the request, and repeats a request where that is safe.
+//! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
 //! * `tally` counts the requests of each route by the version that got them.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
@@ -29,6 +30,7 @@
 
 mod access_log;
 mod activity;
+mod checks;
 mod exchange;
 mod forward_auth;
 pub mod headers;
@@ -54,6 +56,7 @@ mod task;
 mod tls;
 mod tunnel;
 mod upload;
+mod vitals;
 
 pub use limits::Limits;
 
@@ -61,12 +64,13 @@ use limits::Places;
 use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::TaskId;
-use shoal_model::ingress::{IngressState, ProxyCounters};
+use shoal_model::ingress::{IngressState, ProxyCounters, ProxyHealth};
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::survey::{Survey, SurveyAnswer};
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::SyncSender;
 use tokio::net::TcpListener;
 
@@ -105,6 +109,7 @@ impl Proxy {
             requests: Places::new(limits.requests, limits.requests_per_address),
             checker: Default::default(),
             is_stopping: Default::default(),
+            arrivals: Default::default(),
             limits,
             log,
         };
@@ -164,6 +169,11 @@ impl Proxy {
         self.surveys.lock().answer(&self.shared.table(), survey)
     }
 
+    /// Checks on the current runtime whether the tasks of routes answer, until [`Self::stop`]. [`Self::counters`] has the result.
+    pub fn check_tasks(&self) {
+        drop(shoal_spawn::spawn(checks::run(Arc::clone(&self.shared))));
+    }
+
     /// Stops accepting, and asks clients to leave after their requests. The result ends with the last connection. A
     /// web socket may never end, so the caller bounds the wait.
     pub fn stop(&self) -> Wait {
@@ -179,6 +189,8 @@ impl Proxy {
 
     /// What has been counted for the present routes and tasks.
     pub fn counters(&self) -> ProxyCounters {
-        self.shared.table().counters()
+        let table = self.shared.table();
+        let arrivals = self.shared.arrivals.each_ref().map(|count| count.load(Relaxed));
+        table.counters(ProxyHealth { outages: checks::outages(&table), arrivals })
     }
 }

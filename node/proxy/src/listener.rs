@@ -15,6 +15,7 @@ use socket2::SockRef;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -89,10 +90,14 @@ impl Arrival {
     async fn greet(mut self, stream: TcpStream, tls: Option<TlsAcceptor>) {
         let deadline = self.activity.last_move() + self.shared.limits.handshake;
         let is_tls = tls.is_some();
+        let is_from_here =
+            stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == self.address);
+        let is_visitor = !is_from_here && !self.address.is_loopback();
         let Ok(Some((stream, is_http2))) = timeout_at(deadline, self.handshake(stream, tls)).await
         else {
             return;
         };
+        self.shared.arrivals[usize::from(is_tls)].fetch_add(is_visitor.into(), Relaxed);
         let Self { shared, address, place, is_stopping, activity, .. } = self;
         let connection = Arc::new(Connection {
             shared,
@@ -125,7 +130,7 @@ impl Arrival {
         }
         let Some(tls) = tls else {
             let mut start = [0; 4];
-            stream.peek(&mut start).await.ok()?;
+            stream.peek(&mut start).await.ok().filter(|count| *count > 0)?;
             return Some((Box::new(stream), start == *b"PRI "));
         };
         let stream = tls.accept(stream).await.ok()?;

@@ -8,6 +8,7 @@ use crate::password::Checker;
 use crate::table::Table;
 use parking_lot::RwLock;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::SyncSender;
 use tokio::sync::watch;
 
@@ -17,6 +18,8 @@ pub(crate) struct Shared {
     pub(crate) connections: Arc<Places>,
     pub(crate) requests: Arc<Places>,
     pub(crate) checker: Checker,
+    /// See [`shoal_model::ingress::ProxyHealth::arrivals`].
+    pub(crate) arrivals: [AtomicU64; 2],
     pub(crate) log: Option<SyncSender<String>>,
     /// Each listener and connection holds a receiver, so the channel closes with the last of them.
     pub(crate) is_stopping: watch::Sender<bool>,

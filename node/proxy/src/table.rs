@@ -14,8 +14,8 @@ use hyper::{StatusCode, Uri};
 use parking_lot::Mutex;
 use shoal_model::ServiceId;
 use shoal_model::ingress::{
-    Backends, DURATION_BOUNDS_MS, IngressState, ProxyCounters, ProxyRoute, ProxySettings,
-    RouteCounters,
+    Backends, DURATION_BOUNDS_MS, IngressState, ProxyCounters, ProxyHealth, ProxyRoute,
+    ProxySettings, RouteCounters,
 };
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::route::RouteKey;
@@ -196,6 +196,10 @@ impl Table {
         })
     }
 
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+        self.routes.values()
+    }
+
     pub(crate) fn take_requests(&self) -> Vec<(RequestSubject, RequestCounts)> {
         let mut taken = Vec::new();
         for route in self.routes.values() {
@@ -210,7 +214,7 @@ impl Table {
         taken
     }
 
-    pub(crate) fn counters(&self) -> ProxyCounters {
+    pub(crate) fn counters(&self, health: ProxyHealth) -> ProxyCounters {
         let tasks = self.services.values().flat_map(|service| service.tasks());
         ProxyCounters {
             routes: self
@@ -219,6 +223,7 @@ impl Table {
                 .map(|(key, route)| (key.clone(), route.counters.lock().clone()))
                 .collect(),
             tasks: tasks.map(|task| (task.id, task.counters())).collect(),
+            health,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::link::{Kind, Link};
 use crate::meter::MeterSlot;
+use crate::vitals::Vitals;
 use parking_lot::Mutex;
 use shoal_model::TaskId;
 use shoal_model::ingress::{Backend, TaskCounters};
@@ -25,6 +26,7 @@ pub(crate) struct Task {
     /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
     pub(crate) token: String,
     pub(crate) meter: MeterSlot,
+    pub(crate) vitals: Vitals,
     active: AtomicU64,
     /// The active requests that will end by themselves, so that a stop of the task waits for them.
     awaited: AtomicU64,
@@ -53,6 +55,7 @@ impl Task {
             version: backend.version,
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
             meter: MeterSlot::default(),
+            vitals: Vitals::default(),
             active: AtomicU64::new(0),
             awaited: AtomicU64::new(0),
             requests: AtomicU64::new(0),

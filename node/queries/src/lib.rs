@@ -11,6 +11,7 @@
 
 mod disk;
 mod events;
+mod ingress;
 mod json;
 mod log_reader;
 mod log_stream;
@@ -22,6 +23,7 @@ mod task_logs;
 mod usage;
 
 pub use events::events;
+pub use ingress::OwnProxy;
 pub use log_stream::task_logs;
 pub use responder::Responder;
 pub use storage::Storage;

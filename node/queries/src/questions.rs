@@ -1,6 +1,6 @@
 //! The questions that the API asks nodes, each with its answer, its deadline and its bounds.
 //!
-//! The manager's own question, for the autoscaler, is [`shoal_model::automation::ReadTaskLoads`].
+//! The manager's own questions are [`shoal_model::automation::ReadTaskLoads`] and those of [`shoal_model::ingress_check`].
 
 use crate::disk::LARGEST_MAX;
 use crate::json::{self, ResourcesRequest};

@@ -1,5 +1,6 @@
 //! Hands each question to the code that answers it.
 
+use crate::ingress::{self, OwnProxy};
 use crate::json::{self, ResourcesRequest};
 use crate::questions::{
     CheckNetwork, FindMissingPaths, ListBackups, ReadRequestHistory, ReadUsage, TEXT_LENGTH_MAX,
@@ -13,12 +14,14 @@ use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::automation::ReadTaskLoads;
 use shoal_model::error::printable;
+use shoal_model::ingress_check::{CheckIngress, ConnectToIngress};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::query::{OwnNode, answer};
 use shoal_transport::{RpcStream, StreamError};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -36,6 +39,7 @@ pub struct Responder {
     pub journal: Journal,
     pub usage: Recorder,
     pub requests: RequestRecorder,
+    pub proxy: Arc<dyn OwnProxy>,
     /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the bulk port.
     pub runtime: Handle,
 }
@@ -57,6 +61,14 @@ impl OwnNode for Responder {
             Method::RequestHistory => {
                 Box::pin(answer::<ReadRequestHistory>(stream, async move |query| {
                     self.requests.query(query).await.ok_or_else(stopping)
+                }))
+            }
+            Method::CheckIngress => Box::pin(answer::<CheckIngress>(stream, async move |()| {
+                Ok(ingress::check(&*self.proxy).await)
+            })),
+            Method::ConnectToIngress => {
+                Box::pin(answer::<ConnectToIngress>(stream, async move |address| {
+                    Ok(ingress::connect(address).await)
                 }))
             }
             Method::Resources => Box::pin(self.serve_resources(stream)),

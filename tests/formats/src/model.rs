@@ -45,6 +45,7 @@ const MESSAGES: &[Message] = &[
     message::<feed::ListedBackup>("ListedBackup"),
     message::<restore::FileQuery>("FileQuery"),
     message::<restore::FilePart>("FilePart"),
+    message::<shoal_model::ingress_check::IngressCheck>("IngressCheck"),
 ];
 
 #[test]

@@ -258,6 +258,48 @@ requests() {
     ended route_failing shop
 }
 
+# No visitor comes while something is wrong.
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+routes() {
+    site() { shoal svc create -d --name "$1" --stop-signal KILL --constraint node.role==worker --route "$1.test:80" "${@:2}"; }
+    rules() { nsenter --net="$NETNS/$1" nft "${@:2}"; }
+    firewall() { rules "$1" "add table inet own; add chain inet own gate { type filter hook $2 priority 0; }; add rule inet own gate $3"; }
+    # shellcheck disable=SC2329 # Another function runs it by its name.
+    status() { shoal status || true; }
+    shoal node update --label-add shoal.ingress=true worker1
+    for name in fine deaf frozen; do
+        site $name --mount "src=$name,dst=/data" busybox sh -c 'httpd -p 80 -h /etc; exec sleep 9999'
+    done
+    site stopped --replicas 0 busybox true
+    # An answer shows the proxy that these have started.
+    for name in deaf frozen; do
+        soon nsenter --net="$NETNS/manager1" curl -fksS --noproxy '*' -m 10 --connect-to ::127.0.0.1: "https://$name.test/hostname"
+    done
+    # This one is meant: a rule names the clients.
+    firewall manager1 input 'ip saddr != 192.0.2.0/24 tcp dport 80 drop'
+    rules manager1 add rule inet own gate tcp dport 443 drop
+    # Only another node can notice this one.
+    firewall worker1 prerouting 'tcp dport 443 drop'
+    shoal svc exec deaf killall httpd
+    shoal svc exec frozen killall -STOP httpd
+
+    began route_ports_closed cluster
+    began route_unanswered deaf
+    began route_unanswered frozen
+    has 'route `deaf.test`: service `deaf` does not listen on port 80' status
+    has 'service `frozen` hangs' status
+    soon has 'keeps visitors from port 443 of `manager1`; neither visitors nor other nodes reach port 443 of `worker1`' status
+
+    rules manager1 delete table inet own
+    rules worker1 delete table inet own
+    shoal svc scale -d deaf=0
+    shoal svc exec frozen killall -CONT httpd
+    ended route_ports_closed cluster
+    ended route_unanswered deaf
+    ended route_unanswered frozen
+    no_match -E '^began (route_|replicas_)[a-z_]* (fine|stopped) ' team.alerts
+}
+
 volumes() {
     mkdir image
     printf '%s\n' 'FROM busybox' 'VOLUME /data/inner' >image/Dockerfile

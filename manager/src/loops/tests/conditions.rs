@@ -5,11 +5,14 @@ use super::world::World;
 use crate::conditions::Memory;
 use crate::consensus::Member;
 use crate::loops::conditions::ConditionLoop;
+use crate::rules::ingress_ports::Barrier;
 use crate::runner::Reconciler as _;
 use parking_lot::Mutex;
 use shoal_model::certificate::{Certificate, Source, Trouble};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::condition::{Condition, ConditionKind};
+use shoal_model::ingress::Outage;
+use shoal_model::route::RouteSpec;
 use shoal_model::task::{ExitCause, ExitRecord};
 use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
 use std::sync::Arc;
@@ -61,6 +64,7 @@ fn check(script: &str) -> World {
                 world.skip(Duration::from_secs(seconds.parse().unwrap()));
             }
             ref words if own_step(&mut world, &mut memory.lock(), words) => {}
+            ref words if route_step(&mut world, &mut memory.lock(), words) => {}
             _ => step(&mut world, line),
         }
         world.wait(Duration::from_millis(500));
@@ -134,6 +138,70 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
         _ => return false,
     }
     true
+}
+
+/// `route SERVICE` gives it a route with TLS, and makes `a` and `b` the ingress nodes. `outage SERVICE new|old|none` is
+/// what the proxy of `a` finds, and `closed NODE PORT firewall|proxy|none` what the checks of ports do.
+fn route_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
+    match *words {
+        ["route", name] => {
+            step(world, "label a shoal.ingress true");
+            step(world, "label b shoal.ingress true");
+            let route = RouteSpec::new(format!("{name}.test").parse().unwrap(), 8080);
+            world.change_service(name, |service| service.spec.routes.push(route));
+        }
+        ["outage", name, how] => {
+            let service_id = world.service(name).id;
+            let outage =
+                Outage { service_id, port: 8080, is_refused: true, has_answered: how == "old" };
+            memory.ingress.entry(world.node("a")).or_default().outages =
+                Vec::from_iter((how != "none").then_some(outage));
+        }
+        ["closed", node, port, how] => {
+            let barrier = if how == "firewall" { Barrier::Firewall } else { Barrier::NoProxy };
+            let standing = memory.ingress.entry(world.node(node)).or_default();
+            standing.closed[usize::from(port == "443")] = (how != "none").then_some(barrier);
+        }
+        _ => return false,
+    }
+    true
+}
+
+#[test]
+fn a_route_without_a_task_that_answers_is_critical_but_a_start_or_a_stop_is_not() {
+    check(
+        "service web 2\nroute web\noutage web old\nwait 10\n!\nwait 10
+         ! route_unanswered:web:critical
+         says route `web.test`: service `web` does not listen on port 8080
+         leader\noutage web none\nwait 5\noutage web old\nwait 20
+         ! route_unanswered:web:critical
+         outage web none\nwait 20\n!",
+    );
+    check(
+        "service web 1\nroute web\noutage web new\nwait 50\nnever\nwait 20\n! route_unanswered:web:critical\nscale web 0\nwait 20\n!",
+    );
+    check(
+        "service web 0 checked\nroute web\nwait 100\nstarting web\nscale web 1\nskip 40\nnever\nskip 10\nskip 1\nwait 20
+         ! route_unanswered:web:critical
+         says no task of service `web` is ready
+         healthy web\nwait 20\n!",
+    );
+}
+
+#[test]
+fn closed_ports_are_critical_only_if_no_ingress_node_is_left() {
+    check(
+        "service web 0\nroute web\nclosed a 80 firewall\nwait 20
+         ! route_ports_closed:cluster:notice
+         closed a 443 firewall\nwait 2
+         ! route_ports_closed:cluster:warning
+         closed b 443 proxy\nwait 2
+         ! route_ports_closed:cluster:critical
+         says does not run on `b`; the host's firewall keeps visitors from ports 80 and 443 of `a`
+         closed a 80 none\nclosed a 443 none\nclosed b 443 none\nwait 15\n!
+         label a shoal.ingress false\nlabel b shoal.ingress false\nwait 20
+         says no node is an ingress node",
+    );
 }
 
 #[test]

@@ -18,4 +18,4 @@ pub(crate) use disk::{DiskWatch, disk_shortage};
 pub(crate) use machine::LinuxMachine;
 pub(crate) use memory::MemoryWatch;
 pub(crate) use overlay::{OverlaySettings, default_mesh_port, docker_is_in_swarm};
-pub(crate) use proxy::{proxy_handle, request_source};
+pub(crate) use proxy::{QueriedProxy, proxy_handle, request_source};

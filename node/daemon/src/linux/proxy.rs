@@ -5,8 +5,10 @@ use futures_util::future::BoxFuture;
 use shoal_engine::{EngineHandle, EngineOptions, ListFilter};
 use shoal_history::requests::Taken;
 use shoal_ingress::{ProxyHandle, ProxyOptions};
+use shoal_model::ingress::ProxyHealth;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_overlay_net::Transport;
+use shoal_queries::OwnProxy;
 
 /// The access log, in the data root.
 const ACCESS_LOG: &str = "access.log";
@@ -19,6 +21,19 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
         access_log: options.data_root.join(ACCESS_LOG),
         port_holder: Box::new(move |port| publisher(engine.clone(), port).boxed()),
     })
+}
+
+/// The proxy, for the questions of the leader.
+pub(crate) struct QueriedProxy(pub(crate) ProxyHandle);
+
+impl OwnProxy for QueriedProxy {
+    fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>> {
+        async move { Some(self.0.counters().await?.health) }.boxed()
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.0.problem()
+    }
 }
 
 /// Where the history gets the proxy's requests from.

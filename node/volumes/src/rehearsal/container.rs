@@ -64,7 +64,6 @@ pub(super) fn task(
         volumes: Vec::new(),
         endpoints: Vec::new(),
         named_resources: Vec::new(),
-        version: 0,
         ..order.task.clone()
     }
 }

@@ -95,6 +95,17 @@ impl Decisions {
         deciding.is_some_and(|(_, accepted)| *accepted)
     }
 
+    /// Whether a rule for this port names its clients: it accepts a few, or drops all but a few.
+    pub(super) fn restricts(&self, port: u16) -> bool {
+        let names_clients = |(flows, accepted): &(Flows, bool)| {
+            let sources = flows.get(Field::Source);
+            let ports = flows.get(Field::Port);
+            let is_for_port = !ports.is_most() && ports.overlaps(port_span(port, port));
+            is_for_port && !sources.is_any() && sources.is_most() != *accepted
+        };
+        self.accepts_some(port) && self.verdicts.iter().any(names_clients)
+    }
+
     /// Whether the port is open to strangers, or a rule opens just this port to certain clients. A rule that opens all
     /// ports to a few clients says nothing about this one.
     pub(super) fn opens(&self, port: u16) -> bool {

@@ -7,6 +7,7 @@ use super::program::{ChainName, Program, spell};
 use super::tables::{self, BaseChain, Hook, Table};
 use crate::Transport;
 use crate::nft::{Family, NftError};
+use shoal_model::ingress_check::PortAccess;
 use shoal_model::spec::PortConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -71,6 +72,19 @@ impl Firewall {
     /// The programs that keep other machines from a port. One that a rule opens to certain clients counts as open.
     pub fn closing(&self, port: ListenPort) -> Vec<Program> {
         closing(&self.inbound(port.address, port.transport), port.port)
+    }
+
+    /// Whom the strictest chain lets through to a TCP port of a program of the host.
+    pub fn access(&self, port: u16) -> PortAccess {
+        let inbound = self.inbound(Ipv4Addr::UNSPECIFIED.into(), Transport::Tcp);
+        let each = inbound.iter().map(|(_, decisions)| {
+            match (decisions.restricts(port), decisions.opens(port)) {
+                (true, _) => PortAccess::Restricted,
+                (false, true) => PortAccess::Open,
+                (false, false) => PortAccess::Closed,
+            }
+        });
+        each.max().unwrap_or(PortAccess::Open)
     }
 
     /// A sentence for each run of consecutive ports that are closed, with the command that opens it. At most 16.

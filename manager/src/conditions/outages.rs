@@ -1,0 +1,90 @@
+//! The rule for a route that has no task which answers.
+
+use super::inputs::{About, Finding, Inputs, listed};
+use super::replicas::start_period;
+use crate::rules::task::serves;
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::ingress::Outage;
+use shoal_model::route::RouteSpec;
+use shoal_model::{Service, Task, TaskState};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A restart of a program, or a long request that keeps its only worker busy, is usually over within this time.
+const OUTAGE_GRACE: Duration = Duration::from_secs(15);
+/// A program may run for this long before it listens, beyond its start period. [`OUTAGE_GRACE`] follows.
+const START_MAX: Duration = Duration::from_secs(45);
+
+/// `is_reported`: another critical condition says already why no task serves.
+pub(super) fn unanswered(
+    inputs: &Inputs<'_>,
+    about: &About,
+    service: &Service,
+    is_reported: bool,
+) -> Option<Finding> {
+    let state = inputs.state;
+    let routes = state.routes_of(service.id).map(|route| route.spec);
+    let mut routes =
+        Vec::from_iter(routes.filter(|route| route.port != 0 && route.options.redirect.is_none()));
+    // Once the condition has begun, only an answer ends it: neither a new task does, nor another condition.
+    let has_begun = state.condition(Kind::RouteUnanswered, Subject::Service(service.id)).is_some();
+    if routes.is_empty()
+        || service.spec.is_scaled_to_zero()
+        || service.spec.job.is_some()
+        || (is_reported && !has_begun)
+    {
+        return None;
+    }
+    let tasks = state.tasks_by_service(service.id).map(|task| &**task);
+    let (serving, others): (Vec<_>, Vec<_>) = tasks
+        .filter(|task| task.desired <= TaskState::Running)
+        .partition(|task| serves(state, task));
+    let may_start =
+        |tasks: &[&Task]| !has_begun && tasks.iter().any(|task| is_starting(inputs, task));
+    let name = &about.name;
+    let (cause, command) = if serving.is_empty() {
+        if may_start(&others) {
+            return None;
+        }
+        (format!("no task of service `{name}` is ready"), "svc explain")
+    } else {
+        let standings = inputs.memory.ingress.values();
+        let outages = standings
+            .flat_map(|standing| &standing.outages)
+            .filter(|outage| outage.service_id == service.id);
+        let outages =
+            Vec::from_iter(outages.filter(|outage| outage.has_answered || !may_start(&serving)));
+        routes.retain(|route| outages.iter().any(|outage| outage.port == route.port));
+        let port = routes.first()?.port;
+        (words(outages.iter().find(|outage| outage.port == port)?, name), "svc logs --tail 50")
+    };
+    let reason = format!("no task answers for {}: {cause}", named(&routes));
+    let finding = about.warning(
+        Kind::RouteUnanswered,
+        &reason,
+        &format!("shoal {command} {}", about.argument()),
+    );
+    Some(finding.graded(Severity::Critical, true).after(OUTAGE_GRACE))
+}
+
+/// The steps before the program runs, such as a pull, are for `replicas_missing` to judge.
+fn is_starting(inputs: &Inputs<'_>, task: &Task) -> bool {
+    let age = inputs.now.since(task.advanced_at.unwrap_or(task.meta.created_at));
+    task.status.state < TaskState::Running
+        || (task.status.state == TaskState::Running
+            && age < START_MAX.saturating_add(start_period(task)))
+}
+
+fn words(outage: &Outage, service: &str) -> String {
+    let port = outage.port;
+    if outage.is_refused {
+        format!("service `{service}` does not listen on port {port}, or only on 127.0.0.1")
+    } else {
+        format!("service `{service}` hangs, or can't be reached at port {port}")
+    }
+}
+
+fn named(routes: &[&RouteSpec]) -> String {
+    let names = BTreeSet::from_iter(routes.iter().map(|route| format!("`{}`", route.key)));
+    format!("{} {}", if names.len() == 1 { "route" } else { "routes" }, listed(names))
+}

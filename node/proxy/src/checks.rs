@@ -1,0 +1,239 @@
+//! Finds the routes that have no task which answers, also while no visitor comes. No request is steered by that.
+//!
+//! A program that serves visitors is not checked at all. An idle one gets a connection without a request, which leaves no line
+//! in its log: a server that is alive closes it, and one that hangs does not. Only if that fails, or if the requests of
+//! visitors get no answer, a real request follows.
+
+use crate::exchange::is_local;
+use crate::shared::Shared;
+use crate::table::{Route, Table};
+use crate::task::Task;
+use crate::vitals::Fault;
+use shoal_model::ServiceId;
+use shoal_model::ingress::Outage;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The time between two looks at all routes.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A sign of life of one task spares its service any check for this long.
+const TRUSTED_FOR: Duration = Duration::from_secs(10);
+/// The time for a connection, and then for the program to close it.
+const REACTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The requests of visitors may go unanswered for this long before the proxy sends one of its own.
+const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+/// The next task is checked too if the one before has not answered within this time.
+const STAGGER: Duration = Duration::from_millis(250);
+const TARGETS_AT_ONCE_MAX: usize = 256;
+/// So much of an answer is read, for at most [`REACTION_TIMEOUT`], because servers log a connection that is reset.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+
+/// Checks tasks until the proxy stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut running = BTreeMap::<_, shoal_spawn::JoinHandle<()>>::new();
+    while !*shared.is_stopping.borrow() {
+        running.retain(|_, check| !check.is_finished());
+        for (target, route) in targets(&shared.table()) {
+            if running.len() < TARGETS_AT_ONCE_MAX
+                && !running.contains_key(&target)
+                && is_due(route)
+            {
+                running.insert(target, shoal_spawn::spawn(check_service(Arc::clone(route))));
+            }
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+/// The services and ports at which every task has failed its last check.
+pub(crate) fn outages(table: &Table) -> Vec<Outage> {
+    let outage = |((service_id, port), route): ((ServiceId, u16), &Arc<Route>)| {
+        let all = Vec::from_iter(route.service.tasks().iter().map(|task| task.vitals.at(port)));
+        let is_out = !all.is_empty() && all.iter().all(|vitals| vitals.fault.is_some());
+        is_out.then(|| Outage {
+            service_id,
+            port,
+            is_refused: all.iter().all(|vitals| vitals.fault == Some(Fault::Refused)),
+            has_answered: all.iter().any(|vitals| vitals.alive_at.is_some()),
+        })
+    };
+    targets(table).into_iter().filter_map(outage).collect()
+}
+
+/// Each service and port that routes lead to, with the route that has the shortest path.
+fn targets(table: &Table) -> BTreeMap<(ServiceId, u16), &Arc<Route>> {
+    let mut targets = BTreeMap::new();
+    for route in table.routes() {
+        let source = &route.source;
+        if source.port != 0 && source.options.redirect.is_none() {
+            let known = targets.entry((source.service_id, source.port)).or_insert(route);
+            if route.key.path.as_str().len() < known.key.path.as_str().len() {
+                *known = route;
+            }
+        }
+    }
+    targets
+}
+
+fn is_due(route: &Route) -> bool {
+    let is_trusted = |task: &Arc<Task>| {
+        let alive_at = task.vitals.at(route.source.port).alive_at;
+        alive_at.is_some_and(|alive_at| alive_at.elapsed() < TRUSTED_FOR)
+    };
+    let tasks = route.service.tasks();
+    !tasks.is_empty() && !tasks.iter().any(is_trusted)
+}
+
+/// Checks the route's tasks until one answers.
+async fn check_service(route: Arc<Route>) {
+    let mut tasks = route.service.tasks();
+    tasks.sort_by_cached_key(|task| task.vitals.at(route.source.port).fault.is_some());
+    let mut checks = JoinSet::new();
+    for task in tasks {
+        let check: Pin<Box<dyn Future<Output = bool> + Send>> =
+            Box::pin(check_task(task, Arc::clone(&route)));
+        checks.spawn(check);
+        if matches!(timeout(STAGGER, checks.join_next()).await, Ok(Some(Ok(true)))) {
+            return;
+        }
+    }
+    while matches!(checks.join_next().await, Some(Ok(false) | Err(_))) {}
+}
+
+/// Notes the result in the task, and returns whether it is alive.
+async fn check_task(task: Arc<Task>, route: Arc<Route>) -> bool {
+    let began = Instant::now();
+    let port = route.source.port;
+    let fault = match probe(&task, &route).await {
+        Ok(true) => return true,
+        Ok(false) => Fault::Silent,
+        Err(error) if is_local(&error) => return false,
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Fault::Refused,
+        Err(_) => Fault::Silent,
+    };
+    task.vitals.failed(port, fault, began);
+    false
+}
+
+/// An error is that of a connection attempt.
+async fn probe(task: &Task, route: &Route) -> io::Result<bool> {
+    let port = route.source.port;
+    let connect = || timeout(REACTION_TIMEOUT, TcpStream::connect((task.address, port)));
+    let unanswered_since = task.vitals.at(port).unanswered_since;
+    if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE)
+        && reacts(connect().await??).await
+    {
+        task.vitals.reacted(port);
+        return Ok(true);
+    }
+    let mut stream = connect().await??;
+    let asking = async {
+        stream.write_all(request(route).as_bytes()).await?;
+        stream.read_u8().await
+    };
+    if !matches!(timeout(ANSWER_TIMEOUT, asking).await, Ok(Ok(_))) {
+        return Ok(false);
+    }
+    task.vitals.answered(port);
+    let mut rest = stream.take(ANSWER_BYTES_MAX);
+    let _ended =
+        timeout(REACTION_TIMEOUT, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
+    Ok(true)
+}
+
+/// Whether the program closes a connection that has nothing to say, or says something itself.
+async fn reacts(mut stream: TcpStream) -> bool {
+    let closing = async {
+        stream.shutdown().await?;
+        stream.read(&mut [0; 1_024]).await
+    };
+    timeout(REACTION_TIMEOUT, closing).await.is_ok()
+}
+
+/// What a visitor of the route's first page would send. Any byte counts as an answer, so it also suits a server of HTTP/2.
+fn request(route: &Route) -> String {
+    let path = if route.source.options.strip_prefix { "/" } else { route.key.path.as_str() };
+    let host = route.key.host.as_str().replace('*', "www");
+    format!(
+        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: shoal-check\r\nConnection: close\r\n\r\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::TaskId;
+    use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    /// One route to one task at this port of loopback.
+    fn table(port: u16) -> Table {
+        let service_id = ServiceId::from_bits(1);
+        let route = ProxyRoute {
+            service_id,
+            service_name: "web".to_owned(),
+            port,
+            options: Default::default(),
+            htpasswd: None,
+            auth_service_id: None,
+            stopped: None,
+        };
+        let task = Backend {
+            task_id: TaskId::from_bits(1),
+            addr: [127, 0, 0, 1].into(),
+            is_canary: false,
+            version: 1,
+        };
+        let mut state = IngressState::default();
+        state.routes.insert("shop.test".parse().unwrap(), route);
+        state.services.insert(service_id, Backends { tasks: vec![task], ..Backends::default() });
+        Table::default().next(&state, &mut Vec::new()).0
+    }
+
+    /// Whether the outage is a refusal, and whether the task has answered before.
+    async fn checked(table: &Table) -> Option<(bool, bool)> {
+        check_service(Arc::clone(table.routes().next().unwrap())).await;
+        outages(table).first().map(|outage| (outage.is_refused, outage.has_answered))
+    }
+
+    /// Takes one connection, reads until it is half closed or has sent something, and closes it after `answer`.
+    async fn serve_one(listener: &TcpListener, answer: &str) -> String {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut bytes = [0; 1_024];
+        let count = stream.read(&mut bytes).await.unwrap();
+        stream.write_all(answer.as_bytes()).await.unwrap();
+        String::from_utf8_lossy(&bytes[..count]).into_owned()
+    }
+
+    #[tokio::test]
+    async fn an_idle_task_gets_no_request_unless_those_of_visitors_go_unanswered() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let table = table(port);
+        let route = table.routes().next().unwrap();
+        assert!(is_due(route) && outages(&table).is_empty());
+        assert_eq!(checked(&table).await, Some((true, false)));
+
+        let listener = socket.listen(8).unwrap();
+        assert_eq!(tokio::join!(checked(&table), serve_one(&listener, "")), (None, String::new()));
+        assert!(!is_due(route));
+
+        route.service.tasks()[0].vitals.asked(port);
+        sleep(PATIENCE).await;
+        let (outage, request) = tokio::join!(checked(&table), serve_one(&listener, ""));
+        assert_eq!(outage, Some((false, true)));
+        assert!(request.starts_with("GET / HTTP/1.1\r\nHost: shop.test\r\n"), "{request}");
+        let (outage, _) =
+            tokio::join!(checked(&table), serve_one(&listener, "HTTP/1.1 500 No\r\n\r\n"));
+        assert_eq!(outage, None);
+    }
+}

@@ -1,0 +1,59 @@
+//! What the proxy knows about whether a task answers.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// The signs of life of one task, by port.
+#[derive(Default)]
+pub(crate) struct Vitals(Mutex<BTreeMap<u16, PortVitals>>);
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PortVitals {
+    /// The last answer to a request or to a check.
+    pub(crate) alive_at: Option<Instant>,
+    /// When the first request was sent that no answer to any request has followed.
+    pub(crate) unanswered_since: Option<Instant>,
+    /// How the last check has failed, unless an answer has come since.
+    pub(crate) fault: Option<Fault>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Refused,
+    Silent,
+}
+
+impl Vitals {
+    pub(crate) fn at(&self, port: u16) -> PortVitals {
+        self.0.lock().get(&port).copied().unwrap_or_default()
+    }
+
+    /// A request is being sent.
+    pub(crate) fn asked(&self, port: u16) {
+        self.0.lock().entry(port).or_default().unanswered_since.get_or_insert_with(Instant::now);
+    }
+
+    /// A request has got an answer, with whatever status.
+    pub(crate) fn answered(&self, port: u16) {
+        let answered = PortVitals { alive_at: Some(Instant::now()), ..PortVitals::default() };
+        self.0.lock().insert(port, answered);
+    }
+
+    /// The program has reacted to a connection. That does not show that it answers requests.
+    pub(crate) fn reacted(&self, port: u16) {
+        let mut ports = self.0.lock();
+        let vitals = ports.entry(port).or_default();
+        vitals.alive_at = Some(Instant::now());
+        vitals.fault = None;
+    }
+
+    /// A check that `began` then has failed. It does not count if a visitor has got an answer meanwhile.
+    pub(crate) fn failed(&self, port: u16, fault: Fault, began: Instant) {
+        let mut ports = self.0.lock();
+        let vitals = ports.entry(port).or_default();
+        if vitals.alive_at.is_none_or(|alive_at| alive_at < began) {
+            vitals.fault = Some(fault);
+        }
+    }
+}

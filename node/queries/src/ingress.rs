@@ -1,0 +1,34 @@
+//! Answers the leader's questions about whether visitors get through to a proxy.
+
+use futures_util::future::{self, BoxFuture};
+use shoal_model::ingress::{PROXY_PORTS, ProxyHealth};
+use shoal_model::ingress_check::{CONNECT_TIMEOUT, IngressCheck, PortAccess};
+use shoal_overlay_net::local::firewall::Firewall;
+use std::net::IpAddr;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// This node's proxy.
+pub trait OwnProxy: Send + Sync {
+    /// `None` if no proxy runs.
+    fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>>;
+
+    /// Why it does not serve as it should.
+    fn problem(&self) -> Option<String>;
+}
+
+pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {
+    let read =
+        || Firewall::read().ok().map(|firewall| PROXY_PORTS.map(|port| firewall.access(port)));
+    // The firewall comes first, so that no visitor from before a new rule seems to have come in spite of it.
+    let firewall =
+        shoal_spawn::spawn_blocking(read).await.ok().flatten().unwrap_or([PortAccess::Open; 2]);
+    IngressCheck { firewall, proxy: proxy.health().await, problem: proxy.problem() }
+}
+
+/// Whether each of the proxy's ports takes a connection at this address.
+pub(crate) async fn connect(address: IpAddr) -> [bool; 2] {
+    let [http, https] =
+        PROXY_PORTS.map(|port| timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))));
+    <[_; 2]>::from(future::join(http, https).await).map(|attempt| matches!(attempt, Ok(Ok(_))))
+}
