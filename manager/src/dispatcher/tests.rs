@@ -164,6 +164,8 @@ impl Fixture {
             netfeeds: NetFeeds::new(),
             volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
             lost_quorum: Default::default(),
+            judgements: Default::default(),
+            ingress: Default::default(),
             budgets: crate::claims::Budgets::default(),
             turns: Arc::default(),
             cancel: CancellationToken::new(),

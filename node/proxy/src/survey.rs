@@ -7,10 +7,10 @@ use crate::task::Task;
 use shoal_model::route::RouteKey;
 use shoal_model::survey::{Compared, Comparison, Survey, SurveyAnswer, Versions};
 use shoal_model::{ServiceId, TaskId};
+use shoal_spawn::JoinHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::JoinHandle;
 
 /// The probes that one survey sends to a route, or to each version.
 const PROBES_PER_SURVEY: usize = 4;

@@ -181,6 +181,8 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         netfeeds: crate::netfeed::NetFeeds::new(),
         volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
         lost_quorum: Default::default(),
+        judgements: Default::default(),
+        ingress: Default::default(),
         budgets: crate::claims::Budgets::default(),
         turns: Arc::default(),
         cancel: cancel.clone(),

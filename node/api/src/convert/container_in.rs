@@ -53,6 +53,8 @@ pub(crate) fn container_config(
         host,
         fencing: None,
         owner: shoal_engine::Owner::User,
+        secret_env: Vec::new(),
+        ends_with_client: false,
     };
     if config.image.is_empty() {
         let reason = "config cannot be empty in order to create a container: no image specified";
