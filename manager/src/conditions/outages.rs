@@ -24,8 +24,7 @@ pub(super) fn unanswered(
 ) -> Option<Finding> {
     let state = inputs.state;
     let routes = state.routes_of(service.id).map(|route| route.spec);
-    let mut routes =
-        Vec::from_iter(routes.filter(|route| route.port != 0 && route.options.redirect.is_none()));
+    let mut routes = Vec::from_iter(routes.filter(|route| route.task_port().is_some()));
     // Once the condition has begun, only an answer ends it: neither a new task does, nor another condition.
     let has_begun = state.condition(Kind::RouteUnanswered, Subject::Service(service.id)).is_some();
     if routes.is_empty()

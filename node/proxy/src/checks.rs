@@ -2,9 +2,10 @@
 //!
 //! A program that serves visitors is not checked at all. An idle one gets a connection without a request, which leaves no line
 //! in its log: a server that is alive closes it, and one that hangs does not. Only if that fails, or if the requests of
-//! visitors get no answer, a real request follows.
+//! visitors get no answer, a [probe](crate::probe) follows.
 
 use crate::exchange::is_local;
+use crate::probe::{self, Failure};
 use crate::shared::Shared;
 use crate::table::{Route, Table};
 use crate::task::Task;
@@ -33,8 +34,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The next task is checked too if the one before has not answered within this time.
 const STAGGER: Duration = Duration::from_millis(250);
 const TARGETS_AT_ONCE_MAX: usize = 256;
-/// So much of an answer is read, for at most [`REACTION_TIMEOUT`], because servers log a connection that is reset.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
 /// Checks tasks until the proxy stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -112,7 +111,7 @@ async fn check_service(route: Arc<Route>) {
 async fn check_task(task: Arc<Task>, route: Arc<Route>) -> bool {
     let began = Instant::now();
     let port = route.source.port;
-    let fault = match probe(&task, &route).await {
+    let fault = match is_alive(&task, &route).await {
         Ok(true) => return true,
         Ok(false) => Fault::Silent,
         Err(error) if is_local(&error) => return false,
@@ -124,29 +123,26 @@ async fn check_task(task: Arc<Task>, route: Arc<Route>) -> bool {
 }
 
 /// An error is that of a connection attempt.
-async fn probe(task: &Task, route: &Route) -> io::Result<bool> {
+async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     let port = route.source.port;
-    let connect = || timeout(REACTION_TIMEOUT, TcpStream::connect((task.address, port)));
     let unanswered_since = task.vitals.at(port).unanswered_since;
-    if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE)
-        && reacts(connect().await??).await
-    {
-        task.vitals.reacted(port);
-        return Ok(true);
+    if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE) {
+        let stream = timeout(REACTION_TIMEOUT, TcpStream::connect((task.address, port))).await??;
+        if reacts(stream).await {
+            task.vitals.reacted(port);
+            return Ok(true);
+        }
     }
-    let mut stream = connect().await??;
-    let asking = async {
-        stream.write_all(request(route).as_bytes()).await?;
-        stream.read_u8().await
-    };
-    if !matches!(timeout(ANSWER_TIMEOUT, asking).await, Ok(Ok(_))) {
-        return Ok(false);
+    let Some(request) = probe::request(route) else { return Ok(true) };
+    match timeout(ANSWER_TIMEOUT, probe::send(route, task, request)).await {
+        // A server of gRPC answers in HTTP/2 only.
+        Ok(Ok(_) | Err(Failure::NotHttp)) => {
+            task.vitals.answered(port);
+            Ok(true)
+        }
+        Ok(Err(Failure::Connect(error))) => Err(error),
+        Ok(Err(Failure::Closed)) | Err(_) => Ok(false),
     }
-    task.vitals.answered(port);
-    let mut rest = stream.take(ANSWER_BYTES_MAX);
-    let _ended =
-        timeout(REACTION_TIMEOUT, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
-    Ok(true)
 }
 
 /// Whether the program closes a connection that has nothing to say, or says something itself.
@@ -156,15 +152,6 @@ async fn reacts(mut stream: TcpStream) -> bool {
         stream.read(&mut [0; 1_024]).await
     };
     timeout(REACTION_TIMEOUT, closing).await.is_ok()
-}
-
-/// What a visitor of the route's first page would send. Any byte counts as an answer, so it also suits a server of HTTP/2.
-fn request(route: &Route) -> String {
-    let path = if route.source.options.strip_prefix { "/" } else { route.key.path.as_str() };
-    let host = route.key.host.as_str().replace('*', "www");
-    format!(
-        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: shoal-check\r\nConnection: close\r\n\r\n"
-    )
 }
 
 #[cfg(test)]
@@ -231,7 +218,10 @@ mod tests {
         sleep(PATIENCE).await;
         let (outage, request) = tokio::join!(checked(&table), serve_one(&listener, ""));
         assert_eq!(outage, Some((false, true)));
-        assert!(request.starts_with("GET / HTTP/1.1\r\nHost: shop.test\r\n"), "{request}");
+        assert!(
+            request.starts_with("GET / HTTP/1.1\r\n") && request.contains("shop.test"),
+            "{request}"
+        );
         let (outage, _) =
             tokio::join!(checked(&table), serve_one(&listener, "HTTP/1.1 500 No\r\n\r\n"));
         assert_eq!(outage, None);

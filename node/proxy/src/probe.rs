@@ -1,4 +1,5 @@
-//! The proxy's own requests, by which the leader confirms what the requests of visitors suggest.
+//! The proxy's own requests, by which the leader confirms what the requests of visitors suggest, and by which
+//! `checks` finds a task that hangs.
 //!
 //! A probe asks for the path of a route with `GET`, as a visitor's first request would. It repeats nothing that a visitor has
 //! sent, and goes straight to a task, past the route's guards. Only its status is kept.
@@ -11,8 +12,9 @@ use crate::task::Task;
 use crate::upload::Upload;
 use hyper::body::Body as _;
 use hyper::header::{self, HeaderValue};
-use hyper::{Request, Uri};
+use hyper::{Request, StatusCode, Uri};
 use shoal_model::route::{BackendProtocol, RouteTls};
+use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,6 +26,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how long the body is read, so that the task does not log a broken connection.
 const BODY_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// Why a probe has got no status.
+pub(crate) enum Failure {
+    Connect(io::Error),
+    /// The task has answered in another protocol.
+    NotHttp,
+    /// The connection has ended without an answer.
+    Closed,
+}
+
 /// Sends a probe to each task, one after the other, and counts it in the task's meter.
 pub(crate) async fn send_all(route: &Route, targets: Vec<(Arc<Task>, Arc<Meter>)>) {
     for (task, meter) in targets {
@@ -34,18 +45,24 @@ pub(crate) async fn send_all(route: &Route, targets: Vec<(Arc<Task>, Arc<Meter>)
             continue;
         }
         let attempt = meter.begin(Origin::Probe);
-        let is_served = timeout(ANSWER_TIMEOUT, is_served(route, &task, request)).await;
-        attempt.end(is_served != Ok(true));
+        let answer = timeout(ANSWER_TIMEOUT, send(route, &task, request)).await;
+        attempt.end(!matches!(answer, Ok(Ok(status)) if !status.is_server_error()));
     }
 }
 
-async fn is_served(route: &Route, task: &Task, request: Request<Upload>) -> bool {
+/// Sends one probe. The caller bounds the wait.
+pub(crate) async fn send(
+    route: &Route,
+    task: &Task,
+    request: Request<Upload>,
+) -> Result<StatusCode, Failure> {
     let kind = Kind { port: route.source.port, is_http2: is_http2(route), owner: None };
-    let Ok(mut link) = Link::connect((task.address, kind.port).into(), kind).await else {
-        return false;
-    };
-    let Ok(response) = link.send(request).await else { return false };
-    let is_served = !response.status().is_server_error();
+    let mut link =
+        Link::connect((task.address, kind.port).into(), kind).await.map_err(Failure::Connect)?;
+    let response = link.send(request).await.map_err(|error| {
+        if error.error().is_parse() { Failure::NotHttp } else { Failure::Closed }
+    })?;
+    let status = response.status();
     let mut body = response.into_body();
     let reading = async {
         while let Some(Ok(_)) =
@@ -55,7 +72,7 @@ async fn is_served(route: &Route, task: &Task, request: Request<Upload>) -> bool
     if timeout(BODY_TIMEOUT, link.driving(reading)).await.is_ok() {
         link.close_gently();
     }
-    is_served
+    Ok(status)
 }
 
 fn is_http2(route: &Route) -> bool {
@@ -63,7 +80,7 @@ fn is_http2(route: &Route) -> bool {
 }
 
 /// `None` if the route leads to no task.
-fn request(route: &Route) -> Option<Request<Upload>> {
+pub(crate) fn request(route: &Route) -> Option<Request<Upload>> {
     let options = &route.source.options;
     if route.source.port == 0 || options.redirect.is_some() {
         return None;
