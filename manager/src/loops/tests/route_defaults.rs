@@ -17,7 +17,7 @@ fn play(world: &mut World, lines: &str) {
 /// The service `web` with a route, and no tasks yet.
 fn site(options: &str) -> World {
     let mut world = World::new();
-    play(&mut world, "node a, mesh a, network front 10.0.1.0/24");
+    play(&mut world, "node a, mesh a, network front 10.9.0.0/24");
     play(&mut world, &format!("service web 0 net=front monitor=0 {options}"));
     world.change_service("web", |service| {
         service.spec.routes = vec![RouteSpec::new("shop.test".parse().unwrap(), 80)];
