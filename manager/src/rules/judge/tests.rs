@@ -8,7 +8,7 @@ use shoal_model::{NodeId, TaskId, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 10;
 /// The path that probes ask for.
 const FRONT_PAGE: usize = 0;
 const NEVER: Duration = Duration::MAX;

@@ -214,7 +214,10 @@ impl Trial {
         // A node that has not answered yet may be the one that has all the visitors.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
         let score = self.score();
-        let is_tried = score.visitors.new.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
+        // Failures that the old version shares may be those of one busy URL, which would hide all others.
+        let is_well = failed_share(score.visitors.new) < LARGE_SHARE;
+        let visitors = if is_well { score.visitors.new } else { Counts::default() };
+        let is_tried = visitors.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
         let is_cleared = is_tried && self.suspected_since.is_none();
         if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
             return Verdict::NoObjection;
