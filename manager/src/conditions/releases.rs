@@ -27,7 +27,9 @@ fn latest(stack: &Stack) -> Option<String> {
             let restored = StackVersion { number, ..current.clone() };
             Some(format!("{}, rolled back to {}", named(before), named(&restored)))
         }
-        _ => (!current.release.is_empty()).then(|| named(current)),
+        _ if current.release.is_empty() => None,
+        _ if current.is_rolled_back => Some(format!("{}, which was rolled back", named(current))),
+        _ => Some(named(current)),
     }
 }
 

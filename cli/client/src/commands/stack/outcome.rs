@@ -1,5 +1,6 @@
 //! The last lines about a deployment that has failed or waits at a canary: what runs now, and the next command.
 
+use super::release;
 use crate::commands::explain::harmless;
 use shoal_wire::v1::stack::{
     DeploymentState, RunningVersion, ServiceStatus, StackStatus, StackVersion, Stage,
@@ -40,7 +41,21 @@ pub(super) fn summary(stack: &str, status: &StackStatus) -> String {
     };
     let number = current.version;
     let next = next_steps(stack, status);
-    format!("Version {number} of stack {stack} {how}. What runs now:\n{rows}{next}")
+    let releases = releases(status, current);
+    format!("{releases}Version {number} of stack {stack} {how}. What runs now:\n{rows}{next}")
+}
+
+/// One line for the release of this version, and one for that of the last version which has completed, if they have names.
+fn releases(status: &StackStatus, current: &StackVersion) -> String {
+    let mut earlier = status.versions.iter().rev().skip(1);
+    let good = earlier.find(|version| version.state == DeploymentState::Completed);
+    let versions = [("This release", Some(current)), ("The last good release", good)];
+    let lines = versions.into_iter().filter_map(|(what, version)| {
+        let number = version?.version;
+        let name = release::of_version(version?);
+        (!name.is_empty()).then(|| format!("{what} is {}.\n", release::title(number, &name)))
+    });
+    lines.collect()
 }
 
 /// What runs while a canary waits for its decision, and the commands that make it.
