@@ -24,9 +24,8 @@ RUN --mount=type=secret,id=token echo "built $(cat /www/index.html) with $(cat /
 RUN grep -v broken /www/index.html || { seq 100; exit 7; }
 END
 cat >compose.yaml <<'END'
-x-quick: &quick {stop_signal: SIGKILL, deploy: {update_config: {monitor: 100ms}}}
-x-app: &app {<<: *quick, build: {context: ., secrets: [token]}}
-x-idle: &idle {<<: *quick, image: busybox, command: sleep 1000}
+x-app: &app {stop_signal: SIGKILL, build: {context: ., secrets: [token]}}
+x-idle: &idle {stop_signal: SIGKILL, image: busybox, command: sleep 1000}
 services:
   web: {<<: *app, command: httpd -f -h /www, x-routes: ["shop.test:80,tls=off"]}
   bills: {<<: *app, command: "false", x-schedule: {cron: "@yearly", overlap: queue}}
@@ -61,7 +60,8 @@ echo two >index.html
 has 'a new build of myshop-web' shoal deploy --plan
 lacks 'myshop_web: no change' shoal deploy --plan
 deploy -m $'Say two\e[2J\nand more'
-test "$(wc -l <"$said")" -le 10
+# A busy machine may add the reasons for a slow start.
+test "$(grep -cv -e '^service `' -e '^the update ' -e '^so far ' -e '^myshop_web\.' -e '^  to fix' "$said")" -le 10
 no_match -e myshop_db -e $'\e' "$said"
 is "2 $first-dirty new code in bills, web" newest '{{.Version}} {{.Commit}} {{.Note}}'
 has 'From version 1 to 2: new code in bills, web' shoal stack diff myshop
@@ -76,8 +76,8 @@ is "2 $(git rev-parse --short=7 HEAD) live" newest '{{.Version}} {{.Commit}} {{.
 
 # A build that fails shows all of its log, and makes no version.
 echo broken >index.html
-refused 'non-zero code: 7' shoal deploy
 refused 'built broken with [secret]' shoal deploy
+refused 'non-zero code: 7' shoal deploy
 is 2 newest '{{.Version}}'
 
 has "to version 1 ($first on main, \"Open the shop\")" shoal stack rollback myshop

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// A service that converges sooner is never explained.
 const FIRST_QUESTION_AFTER: Duration = Duration::from_secs(2);
+/// How long a service of a stack may wait without a word while none of its tasks has trouble, as for its monitor window.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// Time between two questions for the reasons. A reason is shown once two answers in a row have it.
 const QUESTION_PERIOD: Duration = Duration::from_secs(1);
 /// How much of a failed task's log is shown.
@@ -25,6 +27,8 @@ const LOG_BYTES_MAX: usize = 4 << 20;
 /// Remembers what was said about a service, so that only news is printed.
 pub(super) struct Reasons {
     ask_at: Instant,
+    /// Until then, only trouble of a task is worth an explanation.
+    patient_until: Instant,
     /// The texts in the last answer.
     seen: BTreeSet<String>,
     /// The texts that were printed and still apply.
@@ -41,12 +45,18 @@ impl Reasons {
     pub(super) fn new() -> Self {
         Self {
             ask_at: Instant::now() + FIRST_QUESTION_AFTER,
+            patient_until: Instant::now(),
             seen: BTreeSet::new(),
             shown: BTreeSet::new(),
             has_looked: false,
             failed_at: None,
             last_failure: String::new(),
         }
+    }
+
+    /// Like [`Self::new`], for one of many services, whose ordinary waits would bury the news.
+    pub(super) fn patient() -> Self {
+        Self { patient_until: Instant::now() + PATIENCE, ..Self::new() }
     }
 
     /// The lines to print after a look at the service's progress; empty if nothing is new. A question that fails is
@@ -88,6 +98,10 @@ impl Reasons {
     /// The parts of an explanation that have lasted since the last one, and were not printed yet.
     fn changes(&mut self, Explanation { summary, mut tasks }: Explanation) -> String {
         tasks.retain(|task| !task.recovered);
+        if tasks.is_empty() && Instant::now() < self.patient_until {
+            self.seen.clear();
+            return String::new();
+        }
         let mut parts = explain::paragraphs(&tasks);
         parts.insert(0, Paragraph { names: String::new(), text: harmless(&summary) + "\n" });
         let present: BTreeSet<_> = parts.iter().map(|part| part.text.clone()).collect();

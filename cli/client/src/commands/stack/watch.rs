@@ -197,7 +197,7 @@ impl Watcher<'_> {
             let update = service.existed.then(|| format!("Updating service {name} (id: {id})\n"));
             print(&update.unwrap_or_else(|| format!("Creating service {name}\n")))?;
         }
-        let first = || (Stage::Released, Reasons::new());
+        let first = || (Stage::Released, Reasons::patient());
         let (stage, reasons) = self.seen.entry(name.clone()).or_insert_with(first);
         if self.detach || std::mem::replace(stage, service.stage) != Stage::Released {
             return Ok(());
