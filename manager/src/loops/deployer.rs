@@ -43,6 +43,9 @@ const REASON_BYTES_MAX: usize = 1 << 10;
 /// How often a service is checked while the deployment waits for it to stay stable.
 const SETTLING_PERIOD: Duration = Duration::from_millis(100);
 
+/// How often a service is checked while a task waits for its port. The end of that wait changes nothing in the store.
+const PORT_PERIOD: Duration = Duration::from_secs(1);
+
 /// The leader's loop that deploys stacks.
 #[derive(Debug, Default)]
 pub struct Deployer {
@@ -148,6 +151,11 @@ fn advance(
         pass.actions.push(StoreAction::Update(Object::Stack(Box::new(entry.stack))));
     }
     author
+}
+
+fn awaits_port(state: &State, member: &Member) -> bool {
+    let mut tasks = member.id.into_iter().flat_map(|id| state.tasks_by_service(id));
+    tasks.any(|task| task.status.awaits_port && !task.status.state.is_terminal())
 }
 
 impl Entry {
@@ -308,6 +316,8 @@ impl Entry {
                     (None, phase) => {
                         if *phase == Phase::Settling {
                             pass.wake_after(SETTLING_PERIOD);
+                        } else if awaits_port(state, member) {
+                            pass.wake_after(PORT_PERIOD);
                         }
                         late.map(|why| Stage::Failed(clipped(why)))
                     }

@@ -55,8 +55,6 @@ async fn why_closed(runtime: &dyn TaskRuntime, id: ContainerId, port: u16) -> Op
         return Some(format!("port {port} takes no connection"));
     }
     (probe(ProbeKind::Readiness).await != Finding::Passed).then(|| {
-        format!(
-            "port {port} is open only on 127.0.0.1, which no request reaches: listen on 0.0.0.0"
-        )
+        format!("it listens only on 127.0.0.1:{port}, which no request reaches: use 0.0.0.0")
     })
 }

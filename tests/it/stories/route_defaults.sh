@@ -66,6 +66,7 @@ ports() {
   # A first version has nothing to roll back to. Its task serves once the route is corrected.
   refused 'does not serve after 3s: port 81 takes no connection' site web --route shop.test:81,tls=off --update-deadline 3s
   first=$(tasks web)
+  soon eval '{ shoal status || true; } | grep "port 81 takes no connection"'
   shoal svc update -d --route-add shop.test:80,tls=off web
   soon is 1 post shop.test/cgi-bin/v
   is "$first" tasks web
@@ -73,7 +74,7 @@ ports() {
   (until [ -e enough ] || ! kill -0 $$; do post shop.test/cgi-bin/v || echo failed; sleep 0.05; done >load) &
   load=$!
   # A health check that passes is not enough.
-  refused 'port 80 is open only on 127.0.0.1' shoal svc update --env-add V=2 --env-add AT=127.0.0.1:80 --update-deadline 8s \
+  refused 'it listens only on 127.0.0.1:80' shoal svc update --env-add V=2 --env-add AT=127.0.0.1:80 --update-deadline 8s \
     --health-cmd true --health-interval 200ms web
   is rollback_completed state web
   is "$first" tasks web
