@@ -141,8 +141,9 @@ fn without_duties(mut spec: TaskSpec) -> TaskSpec {
     spec.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     spec.placement.max_replicas_per_node = 0;
     spec.resources.reservations = Resources::default();
-    // Process 1 ignores the signals that it has no handler for, Ctrl-C among them.
-    spec.container.init.get_or_insert(true);
+    // Process 1 ignores the signals that it has no handler for, Ctrl-C among them. A `false` in the spec says nothing,
+    // because Docker's client writes it into every service.
+    spec.container.init = Some(true);
     // The output is for the client alone. It may be a whole database, or show a secret.
     spec.log_driver = Some(LogDriver { name: "none".to_owned(), options: BTreeMap::new() });
     spec

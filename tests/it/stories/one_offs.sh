@@ -10,7 +10,7 @@ is_clean() { is '' on worker1 docker ps -aqf name=.run. && lacks .run shoal node
 # `begin ARGUMENT…` starts a command that goes on, and sets `client` to the id of its process.
 begin() {
     rm -f begun
-    "$SHOAL" --host "$DOCKER_HOST" svc run "$@" sh -c 'echo begun; exec sleep 600' <"${input:-/dev/null}" >begun 2>&1 8>&- 9<&- &
+    "$SHOAL" --host "$DOCKER_HOST" svc run "$@" sh -c 'echo begun; exec sleep 120' <"${input:-/dev/null}" >begun 2>&1 8>&- 9<&- &
     client=$!
     soon is begun cat begun
 }

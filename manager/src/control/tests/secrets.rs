@@ -7,7 +7,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::Steering;
 use shoal_model::control::request::{CreateSecret, ListSecrets, SteerService, UpdateSecret};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
-use shoal_model::{Labels, Secret, SecretId};
+use shoal_model::{Labels, Secret, SecretId, level};
 
 const ID: SecretId = SecretId::from_bits(9);
 const LIST: ListSecrets = ListSecrets { id: None, config_data: true };
@@ -56,6 +56,7 @@ async fn the_store_refuses_decisions_that_overlooked_a_service() {
 #[tokio::test]
 async fn new_data_replaces_the_tasks_with_a_variable_even_if_files_are_rewritten_in_place() {
     let world = World::new();
+    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_2)]).await.unwrap();
     let mut secret = creation();
     secret.spec.on_change = OnChange::Nothing;
     world.ask(secret.clone()).await.unwrap();
