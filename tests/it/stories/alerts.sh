@@ -280,8 +280,8 @@ routes() {
     rules manager1 add rule inet own gate tcp dport 443 drop
     # Only another node can notice this one.
     firewall worker1 prerouting 'tcp dport 443 drop'
-    shoal svc exec deaf killall httpd
-    shoal svc exec frozen killall -STOP httpd
+    shoal svc exec deaf busybox killall -KILL httpd
+    shoal svc exec frozen busybox killall -STOP httpd
 
     began route_ports_closed cluster
     began route_unanswered deaf
@@ -293,7 +293,7 @@ routes() {
     rules manager1 delete table inet own
     rules worker1 delete table inet own
     shoal svc scale -d deaf=0
-    shoal svc exec frozen killall -CONT httpd
+    shoal svc exec frozen busybox killall -CONT httpd
     ended route_ports_closed cluster
     ended route_unanswered deaf
     ended route_unanswered frozen

@@ -181,7 +181,7 @@ fn a_route_without_a_task_that_answers_is_critical_but_a_start_or_a_stop_is_not(
         "service web 1\nroute web\noutage web new\nwait 50\nnever\nwait 20\n! route_unanswered:web:critical\nscale web 0\nwait 20\n!",
     );
     check(
-        "service web 0 checked\nroute web\nwait 100\nstarting web\nscale web 1\nskip 40\nnever\nskip 10\nskip 1\nwait 20
+        "service web 0 checked\nstarting web\nscale web 1\nroute web\nskip 40\nnever\nskip 10\nskip 1\nwait 20
          ! route_unanswered:web:critical
          says no task of service `web` is ready
          healthy web\nwait 20\n!",
