@@ -48,7 +48,9 @@ pub(crate) fn counterpart<'a>(spec: &'a ServiceSpec, used: &SecretRef) -> Option
     let secrets =
         spec.task.container.secrets.iter().filter(|other| other.kind == SecretKind::Secret);
     let mut candidates = secrets.filter(|_| used.kind == SecretKind::Secret);
-    let in_same_place = candidates.clone().find(|other| other.path() == used.path());
+    let in_same_place = candidates
+        .clone()
+        .find(|other| other.is_variable == used.is_variable && other.path() == used.path());
     in_same_place.or_else(|| candidates.find(|other| other.name == used.name))
 }
 
