@@ -229,7 +229,7 @@ END
         deploy() { echo V=$1 >.env; shoal stack deploy -c compose.yaml shop; }
         restarts() { shoal svc inspect -f '{{.Spec.TaskTemplate.ForceUpdate}}' shop_web; }
         touch out/ok; deploy 1
-        rm out/ok; fails 'shop_web: not deployed' deploy 2
+        rm out/ok; fails 'shop_web (not deployed)' deploy 2
         is 0 restarts
         touch out/ok; deploy 2
         is 1 restarts
