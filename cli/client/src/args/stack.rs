@@ -175,6 +175,9 @@ pub(crate) struct DeployArgs {
     /// promote` or `stack abort`
     #[arg(long, value_name = "PERCENT", value_parser = super::service::percent, conflicts_with = "plan")]
     pub(crate) canary: Option<u8>,
+    /// Promote the canary after this long, such as 10m, if it has had enough requests and is no worse
+    #[arg(long, value_name = "DURATION", requires = "canary")]
+    pub(crate) promote_after: Option<String>,
     /// Print the log of each build while it runs, and not only if it fails
     #[arg(long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,

@@ -4,7 +4,7 @@ use super::steps::is_one_off;
 use crate::store::State;
 use shoal_model::control::{Running, Standing};
 use shoal_model::service::UpdateState;
-use shoal_model::stack::{DeploymentState, Fate, Member, Stack, Stage, StayReason};
+use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
 use shoal_model::{Service, level};
 
 /// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
@@ -34,6 +34,9 @@ fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, St
     let Some(change) = member.change else {
         let is_untouched = member.earlier_specs == Some(service.history.replaced);
         return match member.stage {
+            Stage::Waiting if member.role == Role::Deferred => {
+                noted(Running::Previous, "until the promotion")
+            }
             Stage::Waiting | Stage::Skipped(_) if is_untouched => {
                 noted(Running::Previous, "not deployed")
             }

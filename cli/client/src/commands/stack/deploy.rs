@@ -6,9 +6,11 @@ use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
+use crate::spec::parse;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use shoal_compose::{Condition, Service, Stack};
 use shoal_model::secret::SecretKind;
+use shoal_model::traefik::label_key;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
@@ -29,6 +31,9 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
         print(&rights::of_stack(&stack, &foreign_files))?;
     }
     check_prune(&stack, &options)?;
+    if let Some(text) = &args.promote_after {
+        set_promotion(&mut stack, text)?;
+    }
     // Read first, so that a deployment that overtakes this one during its builds is not overwritten.
     let before = match watch::status(client, &name).await {
         Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => None,
@@ -76,6 +81,20 @@ async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result
         }
         answer => answer,
     }
+}
+
+/// Does what `x-promote-after` would do on each service that may get a canary.
+fn set_promotion(stack: &mut Stack, text: &str) -> Result<()> {
+    let after_ms =
+        parse::duration("--promote-after", text)?.unsigned_abs().div_ceil(1_000_000).max(1);
+    for service in &mut stack.services {
+        let spec = &mut service.spec;
+        let mut labels = spec.labels.keys().chain(spec.task_template.container_spec.labels.keys());
+        if !spec.shoal.routes.is_empty() || labels.any(|name| label_key(name).is_some()) {
+            spec.shoal.promote_after_ms = Some(after_ms);
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn check_prune(stack: &Stack, options: &DeployOptions) -> Result<()> {
