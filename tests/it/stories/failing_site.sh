@@ -20,10 +20,10 @@ open_shop() {
     soon is 1 visit manager1 /
 }
 
-# `begin_visits NODE PATH` asks about ten times a second until `end_visits`, and notes the answers in the file `visits`.
+# `begin_visits NODE PATH` asks about twenty times a second until `end_visits`, and notes the answers in the file `visits`.
 begin_visits() {
     rm -f enough visits
-    (until [ -e enough ] || ! kill -0 $$; do visit "$@" || echo failed; sleep 0.08; done >visits 8>&- 9<&-) &
+    (until [ -e enough ] || ! kill -0 $$; do visit "$1" "$2?[1-5]" || echo failed; sleep 0.2; done >visits 8>&- 9<&-) &
     visitor=$!
     soon test -s visits
 }
