@@ -56,7 +56,12 @@ fn root_a_new_leader_finishes_the_deployment() {
         let options = shoal_playground::DaemonOptions { args: Vec::new() };
         test.cluster_mut().host_mut(&leader).unwrap().start_daemon(&options).await.unwrap();
         test.wait_ready(3).await;
-        play(test, "touch out/go1; shoal stack wait shop; is '1 hidden-1' cat out/web").await;
+        play(
+            test,
+            "touch out/go1; shoal stack wait shop; is '1 hidden-1' cat out/web
+             shoal stack wait shop >said; no_match ' service ' said",
+        )
+        .await;
     });
 }
 

@@ -14,7 +14,7 @@ use shoal_model::Timestamp;
 use shoal_model::error::escaped;
 use shoal_wire::v1::stack::{
     BUILD_LOG, CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
-    StackStatus, StackVersion,
+    StackStatus, StackVersion, Stage,
 };
 use similar::TextDiff;
 use std::time::Duration;
@@ -200,6 +200,9 @@ pub(super) async fn roll_back(
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
     let status = retry(client, || watch::status(client, stack)).await?;
     let deployment_id = status.versions.last().cloned().unwrap_or_default().deployment_id;
-    let deployed = Deployed { deployment_id, ..Deployed::default() };
+    // What was done before this command began is no news, and must not read as if it happened again.
+    let settled = status.services.into_iter().filter(|service| service.stage != Stage::Waiting);
+    let unchanged = settled.map(|service| service.name).collect();
+    let deployed = Deployed { deployment_id, unchanged, ..Deployed::default() };
     watch::follow(client, stack, &deployed, false, quiet).await
 }

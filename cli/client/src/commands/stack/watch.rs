@@ -87,7 +87,8 @@ pub(super) async fn follow(
 struct Watcher<'a> {
     client: &'a Client,
     stack: &'a str,
-    /// The services that the deployment leaves as they are. They are mentioned only if they are in trouble.
+    /// The services that the deployment leaves as they are, or had released before the watching began. They are mentioned
+    /// only if they are in trouble.
     unchanged: &'a [String],
     detach: bool,
     quiet: bool,
