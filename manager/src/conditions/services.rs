@@ -158,8 +158,12 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
     let status = service.update_status.as_ref().filter(|status| status.state.is_rollback())?;
     let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
     (inputs.now.since(status.started_at) < DAY).then(|| {
-        let reason =
-            format!("version {} of service `{}` was rolled back", failed.number, about.name);
+        // A stack counts its versions by itself, and the condition names that one. A second number would only confuse.
+        let reason = if service.spec.labels.contains_key(STACK_LABEL) {
+            format!("the update of service `{}` was rolled back", about.name)
+        } else {
+            format!("version {} of service `{}` was rolled back", failed.number, about.name)
+        };
         let cause = status.message.trim_start_matches("update rolled back: ");
         let command = format!("shoal svc ps --no-trunc {}", about.argument());
         // Numbers are nobody's words, so alerts may have them.
