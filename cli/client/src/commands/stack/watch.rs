@@ -17,8 +17,8 @@ use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::plan::Plan;
 use shoal_wire::v1::progress::{PROGRESS, Phase};
 use shoal_wire::v1::stack::{
-    ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, STATUS, ServiceStatus,
-    StackStatus, Stage,
+    ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, RunningVersion, STATUS,
+    ServiceStatus, StackStatus, Stage,
 };
 use std::collections::BTreeMap;
 
@@ -218,7 +218,8 @@ impl Watcher<'_> {
                 warn(harmless(warning));
             }
         }
-        if service.stage == Stage::Converged {
+        let has_gone_back = outcome::runs(service) == Some(RunningVersion::Previous);
+        if service.stage == Stage::Converged && !has_gone_back {
             let is_silent = self.quiet || self.board.is_live || !is_changed;
             spread::await_second_copy(self.client, name, is_silent).await;
             if !is_silent {
