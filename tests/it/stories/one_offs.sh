@@ -17,10 +17,10 @@ begin() {
 on_worker() { create "$1" --constraint node.role==worker --update-monitor 100ms "${@:2}"; }
 
 streams() {
-    echo hush | docker secret create pw -
+    echo tiger-lily | docker secret create pw -
     on_worker app --replicas 0 -e COLOUR=red -l shoal.secret-env=PW=pw --secret pw --health-cmd false --health-interval 10ms \
         --health-retries 1 busybox false
-    is 'red hush hush' run app sh -c 'sleep 0.3; echo $COLOUR $PW; cat /run/secrets/pw'
+    is 'red tiger-lily tiger-lily' run app sh -c 'sleep 0.3; echo $COLOUR $PW; cat /run/secrets/pw'
     soon is_clean
     is '{{x}} other 7 /tmp' run -e 'COLOUR={{x}}' -e PW=other -u 7 -w /tmp app sh -c 'echo $COLOUR $PW $(id -u) $PWD'
     is 'a b' run --entrypoint 'echo a' app b
@@ -34,20 +34,20 @@ streams() {
     soon is_clean
     shoal events --since 1h --until "$(this_moment)" --service app --format json >told
     grep '"run"' told | grep -q root@manager1
-    no_match -e private-word -e hush told
-    no_match -rl -D skip -e hush "$HOSTS/worker1"/{data,daemon.log}
+    no_match -e private-word -e tiger-lily told
+    no_match -rl -D skip -e tiger-lily "$HOSTS/worker1"/{data,daemon.log}
 }
 
 traffic() {
     docker network create -d overlay inner
     on_worker web --network inner --hostname front --endpoint-mode dnsrr --replicas-max-per-node 1 \
         busybox sh -c 'echo served >index.html; httpd -f'
-    soon is 1/1 replicas web
+    soon is '1/1 (max 1 per node)' replicas web
     soon is served run web wget -qO- web
     begin web
     has web.run shoal svc ps web
     lacks web.run docker service ps web
-    is 1/1 replicas web
+    is '1/1 (max 1 per node)' replicas web
     local own name
     own=$(on worker1 docker exec "$(runs)" hostname -i)
     for name in web tasks.web 1.web web.1 front; do
