@@ -137,7 +137,6 @@ pub(crate) fn service(service: &Service, now: Timestamp) -> String {
     update_config(&mut sheet, ("UpdateConfig", "Update order:  "), &spec.update_config);
     update_config(&mut sheet, ("RollbackConfig", "Rollback order:"), &spec.rollback_config);
     container(&mut sheet, &task.container_spec);
-    sheet.pairs("Variables from secrets:", &spec.shoal.secret_env, " ", ": ");
     if let Some(log) = &task.log_driver {
         sheet.line("Log Driver:", "");
         sheet.some(" Name:\t\t", &log.name);
