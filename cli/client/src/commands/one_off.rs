@@ -36,7 +36,7 @@ async fn run_task(client: &Client, args: &OneOffArgs) -> Result<()> {
         Err(error) => Err(error),
     };
     // The next command of a script may need the task's volumes. No failure here changes what this command has done.
-    let removal = until_interrupted(remove(client, &id, outcome.is_ok()));
+    let removal = until_interrupted(remove(client, &id, outcome.as_ref().err()));
     drop(timeout(REMOVAL_WAIT_MAX, removal).await);
     ended(outcome?)
 }
@@ -84,10 +84,14 @@ async fn container(client: &Client, id: &str, service: &str) -> Result<String> {
     wait_until(Changes::every(LOOK_PERIOD), look).await
 }
 
-/// Returns when the task is gone. One whose command `has_ended` goes by itself, once its exit code is in the events.
-async fn remove(client: &Client, id: &str, has_ended: bool) -> Result<()> {
-    if !has_ended {
+/// Returns when the task is gone. Without a `failure` it goes by itself, once its exit code is in the events.
+async fn remove(client: &Client, id: &str, failure: Option<&CliError>) -> Result<()> {
+    if failure.is_some() {
         client.v1(&REMOVE_ONE_OFF, &[id]).send().await?;
+    }
+    // The connection to its node was lost, so that node may not report the end for a long time.
+    if matches!(failure, Some(CliError::Protocol(_))) {
+        return Ok(());
     }
     let look = async || match client.v1(&GET_ONE_OFF, &[id]).send().await {
         Err(error) if error.is_not_found() => Ok(Look::Done(())),
