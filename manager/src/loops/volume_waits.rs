@@ -162,9 +162,14 @@ fn beside_one_off(task: &Task, name: &str, rival: &Task) -> Refusal {
             } else {
                 "Files such as uploads can have several writers: add `--volumes shared`"
             };
+            // A global service can't be scaled.
+            let scaling = if rival.slot == 0 {
+                String::new()
+            } else {
+                format!(", or scale `{service}` to 0 first")
+            };
             format!(
-                "add `--volumes read-only` or `--volumes none`, use `shoal svc exec {service}`, or scale `{service}` \
-                 to 0 first. {sharing}"
+                "add `--volumes read-only` or `--volumes none`, or use `shoal svc exec {service}`{scaling}. {sharing}"
             )
         }
     };

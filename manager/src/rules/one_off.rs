@@ -50,7 +50,7 @@ pub(crate) fn creation(
     }
     let service = as_run(state, live_service(state, request.service_id)?, &request.spec);
     validate::container(&service.spec)?;
-    let slot = slot(state, &service, request.slot)?;
+    let slot = slot(state, &service, request)?;
     let too_large = || Failure::invalid("the placeholders make the task's spec too large");
     let moment = Moment { wall: now, elapsed: Duration::ZERO };
     let replica = task_for_slot(state, &service, slot, moment, ids).ok_or_else(too_large)?;
@@ -150,12 +150,15 @@ fn without_duties(mut spec: TaskSpec) -> TaskSpec {
 }
 
 /// The slot whose volumes and placeholders the task gets.
-fn slot(state: &State, service: &Service, wanted: Option<u64>) -> Result<u64, Failure> {
+fn slot(state: &State, service: &Service, request: &CreateOneOff) -> Result<u64, Failure> {
     let name = &service.spec.name;
     let replicas = state.tasks_by_service(service.id);
-    let mut slots =
-        replicas.filter(|task| task.desired <= TaskState::Running).map(|task| task.slot);
-    match (&service.spec.mode, wanted) {
+    let is_meant = |task: &Task| {
+        task.desired <= TaskState::Running
+            && (request.node_id.is_none() || task.node_id == request.node_id)
+    };
+    let mut slots = replicas.filter(|task| is_meant(task)).map(|task| task.slot);
+    match (&service.spec.mode, request.slot) {
         (ServiceMode::Global, None) => Ok(0),
         (ServiceMode::Global, Some(_)) => Err(Failure::invalid(format!(
             "the global service `{name}` has no slots: name a node, as in `{name}.NODE`"
