@@ -2,13 +2,13 @@
 //!
 //! The results are in [`Context::ingress`], from where `conditions` reads them. They live in the leader's memory only.
 
+use crate::conditions::is_reported_closed;
 use crate::context::Context;
 use crate::netfeed::is_ingress_node;
 use crate::rules::ingress_ports::{NodeWatch, Standings};
 use crate::runner;
 use crate::store::State;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use shoal_model::condition::{ConditionKind, Severity, Subject};
 use shoal_model::ingress_check::{CheckIngress, ConnectToIngress, IngressCheck};
 use shoal_model::query::NodeQuery as _;
 use shoal_model::{NodeId, NodeState};
@@ -76,9 +76,8 @@ fn ingress_nodes(state: &State) -> Vec<NodeId> {
 }
 
 fn inherited(state: &State) -> BTreeMap<NodeId, NodeWatch> {
-    let stored = state.condition(ConditionKind::RoutePortsClosed, Subject::Cluster);
-    let was_reported = stored.is_some_and(|condition| condition.severity > Severity::Notice);
-    ingress_nodes(state).into_iter().map(|id| (id, NodeWatch::inherited(was_reported))).collect()
+    let nodes = ingress_nodes(state).into_iter().filter_map(|id| state.node(id));
+    nodes.map(|node| (node.id, NodeWatch::inherited(is_reported_closed(state, node)))).collect()
 }
 
 /// A question to this node has no deadline of its own, and a hung proxy must not hold up the others.

@@ -23,6 +23,7 @@ mod services;
 mod volumes;
 
 pub(crate) use inputs::{Finding, Inputs, Memory};
+pub(crate) use ports::is_reported_closed;
 pub use replicas::{Replicas, replicas};
 
 use crate::store::State;

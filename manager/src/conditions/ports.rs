@@ -4,6 +4,7 @@ use super::cluster::is_restarting;
 use super::inputs::{Finding, Inputs, listed};
 use crate::netfeed::is_ingress_node;
 use crate::rules::ingress_ports::Barrier;
+use crate::store::State;
 use shoal_model::Node;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::ingress::PROXY_PORTS;
@@ -62,10 +63,7 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
         for cause in [Barrier::NoProxy, Barrier::Firewall, Barrier::Network] {
             let ports = [0, 1].map(|port| barrier(node, port) == Some(cause));
             if ports.contains(&true) {
-                groups
-                    .entry((cause, ports))
-                    .or_default()
-                    .push(format!("`{}`", node.display_name()));
+                groups.entry((cause, ports)).or_default().push(named(node));
             }
         }
     }
@@ -76,6 +74,19 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
     let command = if has_firewall { "shoal net check" } else { "shoal route ls" };
     let problem = up.iter().find_map(|node| standing(node)?.problem.as_deref());
     Some(finding(severity, &parts.join("; "), command).quoting(problem.unwrap_or_default()))
+}
+
+/// Whether the stored condition is about a port of this node that routes need. A long list is cut, and may hide any node.
+pub(crate) fn is_reported_closed(state: &State, node: &Node) -> bool {
+    state.condition(Kind::RoutePortsClosed, Subject::Cluster).is_some_and(|stored| {
+        let reason = stored.reason();
+        stored.severity > Severity::Notice
+            && (reason.contains(&named(node)) || reason.contains("` and "))
+    })
+}
+
+fn named(node: &Node) -> String {
+    format!("`{}`", node.display_name())
 }
 
 fn words(cause: Barrier, is_closed: [bool; 2], nodes: &str) -> String {

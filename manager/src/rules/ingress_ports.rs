@@ -70,7 +70,7 @@ struct Block {
 }
 
 impl NodeWatch {
-    /// For a node that an earlier leader has watched. `was_reported`: that one has left a condition about closed ports.
+    /// For a node that an earlier leader has watched. `was_reported`: that one has left a condition about its ports.
     pub(crate) fn inherited(was_reported: bool) -> Self {
         let past = if was_reported { Past::Suspect } else { Past::Accepted };
         Self([PortWatch { past, block: None }; 2])

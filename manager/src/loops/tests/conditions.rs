@@ -189,6 +189,18 @@ fn a_route_without_a_task_that_answers_is_critical_but_a_start_or_a_stop_is_not(
 }
 
 #[test]
+fn a_new_leader_suspects_only_the_ports_of_the_nodes_that_were_reported() {
+    let world = check("service web 0\nroute web\nclosed a 443 firewall\nwait 20");
+    let is_reported = |name| {
+        crate::conditions::is_reported_closed(
+            &world.state,
+            world.state.node(world.node(name)).unwrap(),
+        )
+    };
+    assert_eq!(["a", "b"].map(is_reported), [true, false]);
+}
+
+#[test]
 fn closed_ports_are_critical_only_if_no_ingress_node_is_left() {
     check(
         "service web 0\nroute web\nclosed a 80 firewall\nwait 20
