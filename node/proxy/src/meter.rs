@@ -1,16 +1,21 @@
 //! Counts requests for a [survey](shoal_model::survey), in a fixed amount of memory.
 
 use crate::limits::customer;
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use shoal_model::survey::{BUCKETS, Counts, Tally};
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+
+/// The most paths of a service that are known to have worked.
+const KNOWN_PATHS_MAX: usize = 512;
 
 /// Who has sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The buckets of the visitor's address and of the path.
-    Visitor { client: usize, path: usize },
+    /// The hashes of the visitor's address and of the path.
+    Visitor { client: u32, path: u32 },
     /// The proxy itself.
     Probe,
 }
@@ -26,22 +31,47 @@ pub(crate) struct MeterSlot(Mutex<Weak<Meter>>);
 /// A request that was counted as sent. If it is dropped, it stays without an answer.
 pub(crate) struct Attempt(Option<(Arc<Meter>, Origin)>);
 
+/// The hashes of paths that have worked. A newer one may take the place of an older one.
+pub(crate) struct KnownPaths(Box<[AtomicU32]>);
+
 impl Origin {
     /// `path` has no query, so that one page is one path however it is asked for.
     pub(crate) fn visitor(address: IpAddr, path: &str) -> Self {
         let client = match customer(address).addr() {
-            IpAddr::V4(address) => bucket(&address.octets()),
-            IpAddr::V6(address) => bucket(&address.octets()),
+            IpAddr::V4(address) => hash(&address.octets()),
+            IpAddr::V6(address) => hash(&address.octets()),
         };
-        Self::Visitor { client, path: bucket(path.as_bytes()) }
+        Self::Visitor { client, path: hash(path.as_bytes()) }
     }
 }
 
 /// FNV-1a, folded. It has no key, because a client must be in the same bucket on all nodes.
-fn bucket(bytes: &[u8]) -> usize {
+fn hash(bytes: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     let hash = bytes.iter().fold(0x811c_9dc5, step);
-    (hash ^ (hash >> 16)) as usize % BUCKETS
+    hash ^ (hash >> 16)
+}
+
+impl Default for KnownPaths {
+    fn default() -> Self {
+        Self((0..KNOWN_PATHS_MAX).map(|_| AtomicU32::new(0)).collect())
+    }
+}
+
+impl KnownPaths {
+    /// Notes the status of an answer, and returns as whose request its route counts it.
+    ///
+    /// A site behind a balancer has one client, and so has a scan. But a scanner fails on paths that have never worked. So the
+    /// failure of a path that has worked counts as if that path had a client of its own.
+    pub(crate) fn witness(&self, origin: Origin, status: StatusCode) -> Origin {
+        let Origin::Visitor { path, .. } = origin else { return origin };
+        let known = &self.0[path as usize % KNOWN_PATHS_MAX];
+        if status.is_success() {
+            known.store(path, Relaxed);
+        }
+        let has_broken = status.is_server_error() && known.load(Relaxed) == path;
+        if has_broken { Origin::Visitor { client: path, path } } else { origin }
+    }
 }
 
 impl Meter {
@@ -59,6 +89,7 @@ impl Meter {
         let mut tally = self.0.lock();
         match origin {
             Origin::Visitor { client, path } => {
+                let [client, path] = [client, path].map(|hash| hash as usize % BUCKETS);
                 tally.clients[client] = tally.clients[client].plus(more);
                 tally.paths[path] = tally.paths[path].plus(more);
             }
@@ -91,6 +122,17 @@ impl Attempt {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_failures_of_paths_that_have_worked_count_beyond_their_client() {
+        let known = KnownPaths::default();
+        let origin = |path| Origin::visitor([192, 0, 2, 1].into(), path);
+        known.witness(origin("/cart"), StatusCode::OK);
+        known.witness(origin("/.env"), StatusCode::NOT_FOUND);
+        let failed = |path| known.witness(origin(path), StatusCode::INTERNAL_SERVER_ERROR);
+        assert_ne!(failed("/cart"), origin("/cart"));
+        assert_eq!(failed("/.env"), origin("/.env"));
+    }
 
     #[test]
     fn all_addresses_of_one_customer_are_one_client() {

@@ -47,7 +47,8 @@ pub(crate) async fn handle(
             let has_failed = response.status().is_server_error() && route.stopped.is_none();
             // The proxy's own redirects and refusals don't show that a site works.
             if has_failed || !matches!(response.body(), Content::Own(_)) {
-                route.meter.begin(Some(origin)).end(has_failed);
+                let witness = route.service.known_paths.witness(origin, response.status());
+                route.meter.begin(Some(witness)).end(has_failed);
             }
             route.count(response.status(), started.elapsed());
             tally.answered(response.status().as_u16());

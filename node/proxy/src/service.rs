@@ -1,5 +1,6 @@
 //! The tasks of one service, and the choice among them.
 
+use crate::meter::KnownPaths;
 use crate::task::{Lease, Task};
 use parking_lot::Mutex;
 use shoal_model::ingress::Backends;
@@ -18,6 +19,7 @@ pub(crate) struct Service {
     members: watch::Sender<Members>,
     requests: AtomicUsize,
     turns: [AtomicUsize; 2],
+    pub(crate) known_paths: KnownPaths,
     visited_at: Mutex<Option<Instant>>,
 }
 

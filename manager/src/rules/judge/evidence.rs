@@ -104,7 +104,7 @@ pub(super) fn has_untried_paths(tallies: &Versions<Tally>) -> bool {
 }
 
 /// It adds the others up and does not subtract, because a lying node can saturate the sum of all.
-fn without_each(parts: &[Counts]) -> impl Iterator<Item = Counts> {
+pub(super) fn without_each(parts: &[Counts]) -> impl Iterator<Item = Counts> {
     (0..parts.len()).map(|at| parts[..at].iter().chain(&parts[at + 1..]).copied().sum())
 }
 

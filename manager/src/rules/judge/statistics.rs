@@ -22,13 +22,18 @@ pub(super) fn failed_share(counts: Counts) -> f64 {
     counts.failed as f64 / counts.total().max(1) as f64
 }
 
+/// The same requests, if all that have no answer have failed.
+pub(super) fn at_worst(counts: Counts) -> Counts {
+    Counts { failed: counts.total() - counts.served, ..counts }
+}
+
 /// Whether the new version fails clearly more than the old one. For an update it must also fail most requests.
 ///
 /// A request that the old version has not answered counts as failed. When a database dies, the old version often hangs on its
 /// open connections, while the new one fails at once.
 pub(super) fn is_clearly_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
     let Versions { old, new } = counts;
-    let old = Counts { failed: old.total() - old.served, ..old };
+    let old = at_worst(old);
     let share_min = if is_canary { CANARY_SHARE_MIN } else { 0.5 };
     new.failed >= FAILURES_MIN
         && failed_share(new) > share_min

@@ -98,6 +98,23 @@ fn a_version_that_fails_a_part_is_caught_if_many_see_it_or_probes_confirm_it() {
 }
 
 #[test]
+fn a_version_that_hangs_fails_but_one_that_listens_before_it_has_loaded_is_waited_for() {
+    let hangs: Program = |_, _| None;
+    let loads_slowly: Program = |_, second| (second >= 20).then_some(0.0);
+    let small = Site { loads: &[CURL], nodes: 3, has_one_entrance: true, ..UPDATE };
+    for run in runs(Site { new: hangs, ..small }, 40) {
+        assert!(run.failed < NEVER && run.went_on == NEVER, "{run:?}");
+    }
+    runs(Site { new: hangs, ..CANARY }, 40).for_each(|run| assert!(run.failed < NEVER, "{run:?}"));
+    for run in runs(Site { new: loads_slowly, ..small }, 40) {
+        assert!(run.failed == NEVER && (20..25).contains(&run.went_on.as_secs()), "{run:?}");
+    }
+    for run in runs(Site { old: hangs, new: hangs, ..small }, 55) {
+        assert!(run.failed == NEVER && run.went_on < NEVER, "{run:?}");
+    }
+}
+
+#[test]
 fn a_good_update_waits_only_until_it_is_known_to_be_good() {
     let slow = [Load { per_second: 0.5, ..CURL }];
     for (loads, millis) in [(&[][..], 200), (&[CROWD], 1_800), (&slow, 2_000)] {
@@ -190,6 +207,7 @@ fn a_canary_is_promoted_after_its_time_if_it_has_had_enough_requests_and_is_no_w
         Site { old: BROKEN, new: BROKEN, ..PROMOTING },
         Site { new: ALL_BUT_FRONT_PAGE, loads: &good_flood, ..PROMOTING },
         Site { new: BAD_FRONT_PAGE, loads: &[HAMMER], ..PROMOTING },
+        Site { new: |path, _| (path < BUCKETS / 2).then_some(0.0), ..PROMOTING },
         Site { new: BROKEN, nodes: 2, lie: Some(&lie), ..PROMOTING },
     ] {
         runs(site, 60).for_each(|run| assert_eq!(run.proven, NEVER, "{run:?}"));
@@ -208,6 +226,14 @@ fn a_failing_route_raises_an_alarm_within_half_a_minute_and_ends_it_when_it_is_m
             assert!(alarms[90..].iter().all(Option::is_none), "{alarms:?}");
         }
     }
+}
+
+#[test]
+fn an_alarm_lasts_while_the_only_client_still_fails_on_several_paths() {
+    let half_mended: Program =
+        |path, second| Some(if second < 40 || path != FRONT_PAGE { 1.0 } else { 0.0 });
+    let alarms = alarms(half_mended, &[SCANNER], 0);
+    assert!(alarms[30..].iter().all(Option::is_some), "{alarms:?}");
 }
 
 #[test]

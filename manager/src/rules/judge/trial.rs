@@ -8,7 +8,7 @@ use super::evidence::{
     Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
 };
 use super::release::{Lineup, Release, Rules, Verdict};
-use super::statistics::{LARGE_SHARE, failed_share, is_clearly_worse, seems_worse};
+use super::statistics::{LARGE_SHARE, at_worst, failed_share, is_clearly_worse, seems_worse};
 use super::watch::{Degree, Watch};
 use shoal_model::NodeId;
 use shoal_model::survey::{Compared, Comparison, Counts, Score, Versions};
@@ -29,6 +29,14 @@ const PROBES_FOR_PROMOTION: u64 = 8;
 const FAILURES_IN_PART_MIN: u64 = 3;
 /// A suspicion gets quick surveys for this long.
 const URGENT_FOR: Duration = Duration::from_secs(10);
+/// A new version that has answered none of its requests for this long is probed, and keeps an update waiting.
+const SILENCE_NOTICED: Duration = Duration::from_secs(2);
+/// After this long it has failed. Some servers listen at once, and take that long to load their program.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The same as [`WAIT_MAX`], while the new version is silent.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(50);
+/// Within this time both versions get a probe, even if those of one run into their timeout.
+const PROBED_WITHIN: Duration = Duration::from_secs(15);
 
 /// What one leader knows about one release. All times are by the loop's steady clock.
 #[derive(Debug)]
@@ -41,6 +49,8 @@ pub(crate) struct Trial {
     /// Since when both versions serve.
     compared_since: Option<Duration>,
     suspected_since: Option<Duration>,
+    /// Since when the new version has been sent requests, and has answered none.
+    silent_since: Option<Duration>,
     total: Evidence,
     /// The last seconds of the present lineup.
     recent: Window<Evidence>,
@@ -62,6 +72,7 @@ impl Trial {
             visited: BTreeMap::new(),
             compared_since: None,
             suspected_since: None,
+            silent_since: None,
             total: Evidence::default(),
             recent: Window::default(),
             inquiry: Evidence::default(),
@@ -90,6 +101,7 @@ impl Trial {
         self.serial = self.serial.wrapping_add(1);
         self.recent = Window::default();
         self.inquiry = Evidence::default();
+        self.silent_since = None;
         self.suspected_since = None;
         true
     }
@@ -105,6 +117,14 @@ impl Trial {
             return;
         }
         self.visited.insert(node_id, answer.is_visited);
+        let visitors = answer.tallies.new.visitors();
+        let probes = answer.tallies.new.probes;
+        // A probe that has failed may have run into its timeout.
+        if visitors.ended() > 0 || probes.served > 0 {
+            self.silent_since = None;
+        } else if visitors.plus(probes).sent > 0 {
+            self.silent_since.get_or_insert(now);
+        }
         self.total.add(node_id, &answer.tallies);
         self.recent.add(now, |slice| slice.add(node_id, &answer.tallies));
         if self.suspected_since.is_some() {
@@ -136,10 +156,14 @@ impl Trial {
         let is_suspected = self.lineup.has_both()
             && [&recent, &self.total].iter().any(|part| self.is_suspect(part, has_second_node));
         self.suspected_since = is_suspected.then(|| self.suspected_since.unwrap_or(now));
-        self.wants_probes |= is_suspected;
-        if self.failure.is_none() && is_suspected && self.has_failed(&recent, has_second_node, now)
-        {
+        self.wants_probes |= is_suspected || self.silent_for(now) >= SILENCE_NOTICED;
+        let has_failed = is_suspected && self.has_failed(&recent, has_second_node, now);
+        if self.failure.is_none() && has_failed {
             self.failure = Some(self.score());
+        } else if self.failure.is_none() && self.hangs(nodes, now) {
+            let mut score = self.score();
+            score.visitors.new = at_worst(score.visitors.new);
+            self.failure = Some(score);
         }
         if let Some(score) = self.failure {
             return Verdict::Failed(score);
@@ -182,6 +206,10 @@ impl Trial {
         self.compared_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
+    fn silent_for(&self, now: Duration) -> Duration {
+        self.silent_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+
     /// Any part of the requests can raise a suspicion, so that a flood of good ones hides nothing.
     fn is_suspect(&self, evidence: &Evidence, has_second_node: bool) -> bool {
         let is_worse = |counts| seems_worse(counts, self.release.is_canary);
@@ -210,6 +238,21 @@ impl Trial {
             && self.inquiry.probe_views(has_second_node).into_iter().all(is_worse)
     }
 
+    /// Whether the new version has long answered nobody, not even the probes of two nodes, while the old one serves.
+    fn hangs(&self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
+        if self.silent_for(now) < SILENCE_MAX {
+            return false;
+        }
+        let mut latest = Evidence::joined(self.recent.last(PROBED_WITHIN, now));
+        latest.keep(nodes);
+        let serves = |counts: Counts| failed_share(at_worst(counts)) < 0.5;
+        let confirms = |probes: &Versions<Counts>| {
+            probes.new.sent > 0 && probes.old.served > 0 && serves(probes.old)
+        };
+        serves(latest.score().visitors.old)
+            && latest.probe_views(nodes.len() > 1).iter().all(confirms)
+    }
+
     fn assess_update(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> Verdict {
         // A node that has not answered yet may be the one that has all the visitors.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
@@ -219,6 +262,9 @@ impl Trial {
         let visitors = if is_well { score.visitors.new } else { Counts::default() };
         let is_tried = visitors.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
         let is_cleared = is_tried && self.suspected_since.is_none();
+        if self.silent_for(now) >= SILENCE_NOTICED && self.compared_for(now) < SILENT_WAIT_MAX {
+            return Verdict::Pending;
+        }
         if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
             return Verdict::NoObjection;
         }
@@ -232,6 +278,7 @@ impl Trial {
         let is_well = |counts: Counts| failed_share(counts) < LARGE_SHARE;
         if score.visitors.new.served < REQUESTS_FOR_PROMOTION
             || !is_well(recent.score().visitors.new)
+            || seems_worse(score.visitors.map(|counts| at_worst(*counts)), true)
         {
             return Verdict::NoObjection;
         }

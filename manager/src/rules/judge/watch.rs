@@ -2,7 +2,7 @@
 //!
 //! The result only informs, so the word of one node is enough.
 
-use super::evidence::{SERVED_MIN, WINDOW, Window, serves_other_paths, views};
+use super::evidence::{SERVED_MIN, WINDOW, Window, serves_other_paths, views, without_each};
 use super::statistics::{LARGE_SHARE, failed_share};
 use shoal_model::ServiceId;
 use shoal_model::route::RouteKey;
@@ -99,7 +99,9 @@ impl Watch {
         let latest = self.sum(RECOVERY, now);
         let is_well =
             |counts: Counts| counts.served >= SERVED_MIN && failed_share(counts) < USUAL_SHARE;
-        let is_widespread = views(&all).all(|view| self.is_large(view));
+        // One client can't raise an alarm, but nobody may be told that all is well while its requests still fail.
+        let goes_on = self.is_raised && without_each(&all.paths).all(|rest| self.is_large(rest));
+        let is_widespread = goes_on || views(&all).all(|view| self.is_large(view));
         let is_confirmed = (self.is_raised || self.is_suspect(&all, now))
             && all.probes.failed >= FAILED_PROBES_MIN
             && failed_share(all.probes) >= USUAL_SHARE
