@@ -171,8 +171,13 @@ impl Watch {
             if self.volumes.stops(task, now) {
                 self.stopped_for_data.insert(task.id);
             }
-            let node = task.node_id.and_then(|id| state.node(id));
-            if node.is_some_and(|node| node.status.state == NodeState::Down) {
+            let is_down = |state: &State| {
+                let node = task.node_id.and_then(|id| state.node(id));
+                node.is_some_and(|node| node.status.state == NodeState::Down)
+            };
+            // Several entries can pass between two looks, so the node may be back already.
+            if is_down(state) || self.states.values().next_back().is_some_and(|last| is_down(last))
+            {
                 self.lost.insert(task.id);
             }
         }
