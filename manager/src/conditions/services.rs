@@ -5,6 +5,7 @@ use super::jobs;
 use super::replicas::{Place, Replicas, count, places};
 use crate::rules::crashes::Crashes;
 use crate::rules::orchestrator::{Obstacle, obstacle};
+use crate::rules::rollback::outdated_secret;
 use crate::rules::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::Rollout;
@@ -163,6 +164,10 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
             format!("the update of service `{}` was rolled back", about.name)
         } else {
             format!("version {} of service `{}` was rolled back", failed.number, about.name)
+        };
+        let reason = match outdated_secret(inputs.state, service) {
+            Some(name) => format!("{reason}, with the previous data of secret `{name}`"),
+            None => reason,
         };
         let cause = status.message.trim_start_matches("update rolled back: ");
         let command = format!("shoal svc ps --no-trunc {}", about.argument());

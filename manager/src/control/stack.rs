@@ -47,10 +47,10 @@ impl Handler for GetProgress {
 impl Handler for GetStack {
     async fn handle(self, call: Call<'_>) -> Result<StackView, Failure> {
         let stack = find(call.state, &self.0)?;
+        let now = call.context.clock.now();
         Ok(StackView {
             versions: earlier(stack).chain([&stack.current]).cloned().collect(),
-            members: Order::new(call.state, stack, call.context.clock.now())
-                .views(call.state, stack),
+            members: Order::new(call.state, stack, now).views(call.state, stack, now),
             pruned: stack.deployment.pruned.clone(),
             error: stack.deployment.error.clone(),
             reversal: stack.deployment.reversal.clone(),

@@ -6,33 +6,100 @@ use crate::store::State;
 use shoal_model::history::Rollout;
 use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
 use shoal_model::secret::{SecretKind, SecretRef};
+use shoal_model::service::UpdateState;
 use shoal_model::traefik::label_key;
-use shoal_model::{Labels, Service, ServiceSpec};
+use shoal_model::{Labels, Service, ServiceSpec, TaskState};
 
 /// The spec that a failed update returns to, if it has one.
 pub(crate) fn fallback(state: &State, service: &Service) -> Option<ServiceSpec> {
     let number = service.history.last_completed().map_or(0, |version| version.number);
-    Some(target(state, service, service.fallback_spec()?, number))
+    let old = service.fallback_spec()?;
+    // If nothing but secrets has changed, they are the fault, whoever else has them.
+    let mut with_new_secrets = old.task.clone();
+    with_new_secrets.container.secrets.clone_from(&service.spec.task.container.secrets);
+    let may_keep_new = with_new_secrets != service.spec.task;
+    let keeps = |secret: &SecretRef| may_keep_new && is_in_force(state, service, secret);
+    Some(restored(state, service, old, number, &keeps))
 }
 
-/// The spec `old`, which was version `number` of the service, as an automatic rollback may restore it.
+/// The spec `old`, which was version `number` of a service that goes back with its stack.
 pub(crate) fn target(
+    state: &State,
+    service: &Service,
+    old: ServiceSpec,
+    number: u64,
+) -> ServiceSpec {
+    restored(state, service, old, number, &|secret| is_in_force(state, service, secret))
+}
+
+/// The name of a secret of which the service has older data than the newest.
+pub(crate) fn outdated_secret<'a>(state: &State, service: &'a Service) -> Option<&'a str> {
+    let is_outdated = |used: &&SecretRef| {
+        let secret = state.secret(used.id).filter(|_| used.kind == SecretKind::Secret);
+        secret.is_some_and(|secret| secret.revision(used.revision).data != secret.newest.data)
+    };
+    // The next run of a job gets the newest data anyway.
+    let used = service.spec.task.container.secrets.iter().find(is_outdated);
+    used.filter(|_| service.spec.job.is_none()).map(|used| used.name.as_str())
+}
+
+/// The spec `old` as an automatic rollback may restore it. `keeps` says which secrets of the failed update stay.
+fn restored(
     state: &State,
     service: &Service,
     mut old: ServiceSpec,
     number: u64,
+    keeps: &dyn Fn(&SecretRef) -> bool,
 ) -> ServiceSpec {
     // The tasks beside a canary have never stopped, and nothing may replace them.
     if service.canary().is_none() {
         let before = spec_before_update(service, number);
         for used in &mut old.task.container.secrets {
-            if let Some(replacement) = before.and_then(|spec| counterpart(spec, used)) {
+            // If a database still has the old secret, the new one is that of another database.
+            let is_successor =
+                |today: &SecretRef| today.id == used.id || !is_used_with_data(state, used);
+            let kept = counterpart(&service.spec, used)
+                .filter(|today| is_successor(today) && keeps(today));
+            let replacement = kept.or_else(|| counterpart(before?, used));
+            if let Some(replacement) = replacement {
                 adopt(used, replacement);
             }
             used.revision = available_revision(state, service, used);
         }
     }
     with_guards(state, service, old)
+}
+
+fn is_used_with_data(state: &State, used: &SecretRef) -> bool {
+    state.secret_users(used.id).any(|user| user.spec.task.writes_data())
+}
+
+/// Whether other services show that the data of `today` is what counts now, so that the old data would open nothing.
+///
+/// A job that has completed with it proves that. A service with data that has it suggests it, because that one never goes
+/// back, unless a job or an update has failed with it.
+fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
+    let has_it = |spec: &ServiceSpec| spec.task.revision_of(today.id) >= Some(today.revision);
+    let mut is_suggested = false;
+    let mut is_refuted = false;
+    for other in state.live_services().filter(|other| other.id != service.id) {
+        let update = other.update_status.as_ref().map(|status| status.state);
+        if !has_it(&other.spec) {
+            let has_left_it = other.history.earlier.last().is_some_and(|left| has_it(&left.spec));
+            is_refuted |= has_left_it && update.is_some_and(UpdateState::is_rollback);
+        } else if other.spec.job.is_none() {
+            is_suggested |= other.spec.task.writes_data() && update != Some(UpdateState::Paused);
+        } else if other.spec.schedule.is_none() {
+            let tasks = state.tasks_by_service(other.id);
+            let of_run = tasks.filter(|task| task.spec_version == other.spec_version);
+            let ends: Vec<_> = of_run.map(|task| task.status.state).collect();
+            if ends.contains(&TaskState::Complete) {
+                return true;
+            }
+            is_refuted |= ends.contains(&TaskState::Failed);
+        }
+    }
+    is_suggested && !is_refuted
 }
 
 /// The spec that the tasks were to have when the present update began, if that is newer than version `number`.

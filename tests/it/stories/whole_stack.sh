@@ -28,6 +28,7 @@ services:
   web:
     <<: *app
     command: sh -c 'test $V != bad && mkdir /www && echo $V >/www/index.html && exec httpd -f -h /www'
+    secrets: [password]
     x-routes: ["shop.test:80,tls=off$GUARD"]
     depends_on: {migrate: {condition: service_completed_successfully}}
     deploy:
@@ -68,6 +69,8 @@ going_back() {
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     says 'the job `shop_migrate` has completed'
     is 'V=1 V=bad V=bad V=1' versions
+    # The database keeps the new password, so the old one would be of no use.
+    soon is new within shop_web cat /run/secrets/password
     is 'completed, rolled back, rolled back, rolled back,' history
 
     # A rollback skips the failed versions, and touches neither the password nor the migration.

@@ -2,8 +2,9 @@
 
 use super::stacks::{LONG, PRUNE, deploy, service, shop, stages, web};
 use super::world::World;
-use crate::rules::secret;
+use crate::rules::deployment::order::Order;
 use crate::rules::service::{pinned, update};
+use crate::rules::{rollback, secret};
 use shoal_model::cluster::Redacted;
 use shoal_model::history::Rollout;
 use shoal_model::mount::MountOptions;
@@ -135,6 +136,39 @@ fn a_rollback_keeps_a_secret_that_was_replaced_before_its_update() {
 }
 
 #[test]
+fn a_new_secret_stays_only_if_a_database_keeps_it_and_is_not_the_only_change() {
+    for (is_shared, expected) in [(true, "1 2"), (false, "1 1")] {
+        let all = |data, version: &str| {
+            let mut items = shop(data);
+            let secrets = items[2].service().unwrap().spec.task.container.secrets.clone();
+            let for_db = if is_shared { secrets.clone() } else { Vec::new() };
+            items[1] = edited(db("1"), |spec| spec.task.container.secrets = for_db);
+            items[2] = edited(site(version, &[]), |spec| spec.task.container.secrets = secrets);
+            items
+        };
+        let mut world = deployed(all("1", "1"));
+        deploy(&mut world, all("2", "crash"), PRUNE);
+        world.wait(LONG);
+        assert_eq!(web(&world), [expected]);
+        assert_eq!(notes(&world).contains("previous data of secret `key`"), !is_shared);
+
+        deploy(&mut world, all("3", "1"), PRUNE);
+        world.wait(MOMENT);
+        let failing = world.service("web");
+        let old = rollback::fallback(&world.state, &failing).unwrap();
+        assert_ne!(old.task, failing.spec.task);
+    }
+}
+
+#[test]
+fn a_service_whose_update_has_paused_without_an_old_task_is_called_down() {
+    let mut world = deployed(vec![worker("1"), site("1", &[])]);
+    deploy(&mut world, vec![worker("crash"), site("2", &[])], PRUNE);
+    world.wait(LONG);
+    assert!(notes(&world).starts_with("it is down"), "{}", notes(&world));
+}
+
+#[test]
 fn a_canary_holds_the_others_until_a_member_is_promoted() {
     let mut world = at_canary();
     let now = world.wall();
@@ -262,4 +296,13 @@ fn fates(world: &World) -> String {
     let fates: Vec<_> =
         fates.map(|fate| fate.map_or("-".to_owned(), |fate| format!("{fate:?}"))).collect();
     format!("{:?} {}", stack.current.state, fates.join(" "))
+}
+
+/// What the user is told about each service.
+fn notes(world: &World) -> String {
+    let stack = world.state.stack_by_name("shop").unwrap();
+    let now = world.wall();
+    let views = Order::new(&world.state, stack, now).views(&world.state, stack, now);
+    let notes: Vec<_> = views.into_iter().filter_map(|view| Some(view.standing?.note)).collect();
+    notes.join("; ")
 }

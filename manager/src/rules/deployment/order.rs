@@ -112,14 +112,14 @@ impl<'a> Order<'a> {
         }
     }
 
-    pub(crate) fn views(&self, state: &State, stack: &Stack) -> Vec<MemberView> {
+    pub(crate) fn views(&self, state: &State, stack: &Stack, now: Timestamp) -> Vec<MemberView> {
         let members = stack.deployment.members.iter().enumerate();
         let views = members.map(|(index, member)| MemberView {
             member: member.clone(),
             status: self.status(stack, index, &member.stage),
             waits_for: self.awaited(stack, index),
             progress: self.progress(index).cloned(),
-            standing: standing::of(state, stack, member),
+            standing: standing::of(state, stack, member, now),
         });
         views.collect()
     }

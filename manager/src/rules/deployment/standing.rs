@@ -1,14 +1,22 @@
 //! Says which version each service runs after a deployment that has not simply completed.
 
 use super::steps::is_one_off;
+use crate::rules::rollback;
+use crate::rules::task::serves;
 use crate::store::State;
 use shoal_model::control::{Running, Standing};
 use shoal_model::service::UpdateState;
 use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
-use shoal_model::{Service, level};
+use shoal_model::{Service, ServiceMode, Timestamp, level};
+use std::time::Duration;
 
 /// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
-pub(super) fn of(state: &State, stack: &Stack, member: &Member) -> Option<Standing> {
+pub(super) fn of(
+    state: &State,
+    stack: &Stack,
+    member: &Member,
+    now: Timestamp,
+) -> Option<Standing> {
     let is_wanted = stack.current.state == DeploymentState::Failed
         || stack.current.is_rolled_back
         || stack.undecided_canary().is_some();
@@ -17,11 +25,35 @@ pub(super) fn of(state: &State, stack: &Stack, member: &Member) -> Option<Standi
         return None;
     }
     let (runs, note) = match state.service_by_name(&member.name) {
+        Some(service) if is_down(state, member, service, now) => {
+            (Running::Nothing, "it is down: its new tasks fail, and no old one is left".to_owned())
+        }
         Some(service) => of_service(stack, member, service),
         None if member.id.is_some() => (Running::Nothing, "removed".to_owned()),
         None => (Running::Nothing, "not created".to_owned()),
     };
+    let service = state.service_by_name(&member.name).filter(|_| runs == Running::Previous);
+    let note = match service.and_then(|service| rollback::outdated_secret(state, service)) {
+        Some(name) => format!("{note}, with the previous data of secret `{name}`"),
+        None => note,
+    };
     Some(Standing { runs, note })
+}
+
+/// Whether an update or a rollback has failed after it had stopped all old tasks. A new task that crashes seems to serve
+/// for a moment after each start, so it counts only once it has outlived the monitor window.
+fn is_down(state: &State, member: &Member, service: &Service, now: Timestamp) -> bool {
+    let status = service.update_status.as_ref();
+    let has_paused = status
+        .is_some_and(|status| status.state.is_paused() && !status.held && !status.awaits_start);
+    let window = Duration::from_nanos(service.window_ns());
+    let mut serving = state.tasks_by_service(service.id).filter(|task| serves(state, task));
+    has_paused
+        && matches!(member.stage, Stage::Failed(_))
+        && service.spec.mode != (ServiceMode::Replicated { replicas: 0 })
+        && !serving.any(|task| {
+            task.spec_version < service.spec_version || now.since(task.meta.updated_at) >= window
+        })
 }
 
 fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, String) {

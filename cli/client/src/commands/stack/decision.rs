@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::commands::converge::until_interrupted;
 use crate::error::{CliError, Result};
 use crate::wait::{Changes, Look, goes_on, retry, wait_until};
-use shoal_wire::v1::stack::{ABORT, DeploymentState, PROMOTE, RunningVersion, StackStatus};
+use shoal_wire::v1::stack::{ABORT, DeploymentState, PROMOTE, StackStatus};
 
 pub(super) async fn promote(client: &Client, args: &DecisionArgs) -> Result<()> {
     objects::check_name(&args.stack)?;
@@ -43,7 +43,7 @@ fn look(args: &DecisionArgs, status: &StackStatus) -> Result<Look<()>> {
     if current.state == DeploymentState::Releasing {
         return Ok(Look::Pending);
     }
-    if status.services.iter().any(|service| outcome::runs(service) == Some(RunningVersion::Both)) {
+    if status.services.iter().any(outcome::is_unsettled) {
         return Err(CliError::NotConverged(outcome::of_failure(stack, status).unwrap_or_default()));
     }
     if !args.quiet {

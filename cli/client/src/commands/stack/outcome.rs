@@ -13,6 +13,7 @@ pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
     // A service that has only followed the others has no error of its own.
     let has_followed = |service: &ServiceStatus| {
         is_rolled_back
+            && !is_unsettled(service)
             && status.rollback_cause.as_ref() != Some(&service.name)
             && matches!(runs(service), Some(RunningVersion::Previous | RunningVersion::Nothing))
     };
@@ -117,9 +118,10 @@ fn next_steps(stack: &str, status: &StackStatus) -> String {
         }
         None => "Next: deploy again.\n".to_owned(),
     };
-    let ahead = status.services.iter().filter(|service| {
-        matches!(runs(service), Some(RunningVersion::New | RunningVersion::Both))
-    });
+    let ahead = status
+        .services
+        .iter()
+        .filter(|service| runs(service) == Some(RunningVersion::New) || is_unsettled(service));
     let ahead: Vec<_> = ahead.collect();
     let mut earlier = status.versions.iter().rev().skip(1);
     let good = earlier.find(|version| version.state == DeploymentState::Completed);
@@ -131,6 +133,12 @@ fn next_steps(stack: &str, status: &StackStatus) -> String {
         );
     }
     text
+}
+
+/// Whether the service is left between two versions, or is down.
+pub(super) fn is_unsettled(service: &ServiceStatus) -> bool {
+    runs(service) == Some(RunningVersion::Both)
+        || (runs(service) == Some(RunningVersion::Nothing) && service.stage == Stage::Failed)
 }
 
 fn is_rolled_back(status: &StackStatus) -> bool {
