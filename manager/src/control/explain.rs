@@ -3,7 +3,7 @@
 use super::handler::{Call, Handler};
 use crate::loops::scheduler::{cluster_of, request_of};
 use crate::rules::crashes::{Account, Crashes};
-use crate::rules::judge::{REQUESTS_FOR_PROMOTION, Release};
+use crate::rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
 use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::task::serves;
 use crate::rules::volumes::failover;
@@ -49,6 +49,9 @@ fn explain_requests(
     score: Option<Score>,
     now: Timestamp,
 ) -> Option<String> {
+    if let Some(warning) = unconfirmed_failures(service) {
+        return Some(warning);
+    }
     let Some(release) = Release::of(state, service) else {
         let status = service.update_status.as_ref()?;
         let failed = status.state.is_rollback() || status.state.is_paused();

@@ -1,6 +1,6 @@
 //! Whether a service has converged. Clients show this verdict, and deployments wait for it. Pure.
 
-use super::judge::Verdict;
+use super::judge::{Verdict, unconfirmed_failures};
 use super::orchestrator::{missed_port, plan_service};
 use super::task::in_rotation;
 use super::volumes::nested;
@@ -57,6 +57,9 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
     };
     let phase = canary_failure(state, service, now).map_or(phase, Phase::Failed);
     let rolled_back = update.filter(|update| update.state == UpdateState::RollbackCompleted);
+    let nested = nested::of(state, service).map(|found| {
+        format!("{}. `shoal svc explain {}` has the way out", found.reason(), service.spec.name)
+    });
     ServiceProgress {
         phase,
         desired,
@@ -66,9 +69,7 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         rolled_back: rolled_back.map(|update| update.message.clone()),
         last_failure: last_failure(state, service),
         versions: Vec::new(),
-        warnings: Vec::from_iter(nested::of(state, service).map(|found| {
-            format!("{}. `shoal svc explain {}` has the way out", found.reason(), service.spec.name)
-        })),
+        warnings: nested.into_iter().chain(unconfirmed_failures(service)).collect(),
     }
 }
 

@@ -43,9 +43,9 @@ has 'promoted the last canary' shoal svc explain shop
 is 2 visit manager1 /
 end_visits
 
-# One client that hammers one broken URL takes nothing back.
+# One client that hammers one broken URL takes nothing back, but the user is told.
 begin_visits manager1 /cgi-bin/bug
-shoal svc update -q --env-add V=buggy shop
+has 'The new version stays' shoal svc update --env-add V=buggy shop
 end_visits
 is buggy visit manager1 /
 lacks 'of its requests' status

@@ -15,6 +15,6 @@ mod tests;
 mod trial;
 mod watch;
 
-pub(crate) use release::{Lineup, Release, Verdict, Verdicts};
+pub(crate) use release::{Lineup, Release, Verdict, Verdicts, unconfirmed_failures};
 pub(crate) use trial::{REQUESTS_FOR_PROMOTION, Trial};
 pub(crate) use watch::{Alarm, Alarms, Degree, Watch};

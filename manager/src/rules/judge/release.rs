@@ -1,5 +1,6 @@
 //! Which releases are judged, by which rules, and what may come of it.
 
+use super::statistics::is_clearly_worse;
 use crate::rules::task::in_rotation;
 use crate::store::State;
 use shoal_model::service::UpdateState;
@@ -43,6 +44,8 @@ pub(crate) enum Verdict {
     NoObjection,
     /// The old tasks of an update must stay for a little longer.
     Pending,
+    /// An update goes on although its new version has failed most requests, because too few have seen that.
+    Unconfirmed(Score),
     /// The release is to be taken back.
     Failed(Score),
     /// The canary is to be promoted.
@@ -78,6 +81,18 @@ impl Release {
     }
 }
 
+/// The warning about an update that has gone on with [`Verdict::Unconfirmed`].
+pub(crate) fn unconfirmed_failures(service: &Service) -> Option<String> {
+    let status = service.update_status.as_ref()?;
+    let goes_on = matches!(status.state, UpdateState::Updating | UpdateState::Completed);
+    let score = status.score.filter(|score| goes_on && is_clearly_worse(score.visitors, false))?;
+    let name = &service.spec.name;
+    Some(format!(
+        "service `{name}`: {score}. The new version stays, because only one client, one path or one \
+         ingress node has seen that; `shoal svc rollback {name}` takes it back"
+    ))
+}
+
 impl Verdict {
     /// Whether the update may still have to return to its old tasks.
     pub(crate) const fn keeps_old_tasks(self) -> bool {
@@ -88,7 +103,7 @@ impl Verdict {
     pub(crate) const fn failure(self) -> Option<Score> {
         match self {
             Self::Failed(score) => Some(score),
-            Self::NoObjection | Self::Pending | Self::Proven(_) => None,
+            Self::NoObjection | Self::Pending | Self::Unconfirmed(_) | Self::Proven(_) => None,
         }
     }
 

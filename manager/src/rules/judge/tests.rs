@@ -290,7 +290,7 @@ fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
         }
         now += step;
         match trial.assess(Some(Rules { promote_after: site.promote_after }), &nodes, now) {
-            Verdict::NoObjection => run.went_on = run.went_on.min(now),
+            Verdict::NoObjection | Verdict::Unconfirmed(_) => run.went_on = run.went_on.min(now),
             Verdict::Pending => {}
             Verdict::Failed(_) => run.failed = now,
             Verdict::Proven(_) => run.proven = now,

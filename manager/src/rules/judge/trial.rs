@@ -59,6 +59,8 @@ pub(crate) struct Trial {
     /// The requests of a canary by themselves. They are watched even if they decide nothing.
     canary: Watch,
     failure: Option<Score>,
+    /// The numbers when an update went on against them.
+    unconfirmed: Option<Score>,
     wants_probes: bool,
 }
 
@@ -78,6 +80,7 @@ impl Trial {
             inquiry: Evidence::default(),
             canary: Watch::default(),
             failure: None,
+            unconfirmed: None,
             wants_probes: false,
         }
     }
@@ -266,7 +269,10 @@ impl Trial {
             return Verdict::Pending;
         }
         if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
-            return Verdict::NoObjection;
+            if is_clearly_worse(score.visitors, false) {
+                self.unconfirmed.get_or_insert(score);
+            }
+            return self.unconfirmed.map_or(Verdict::NoObjection, Verdict::Unconfirmed);
         }
         self.wants_probes |= self.compared_for(now) >= VISITORS_AWAITED_FOR
             && self.visited.values().any(|is_visited| *is_visited);

@@ -72,6 +72,6 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
             };
             Some(vec![with_status(service, promoted)])
         }
-        Verdict::NoObjection | Verdict::Pending => None,
+        Verdict::NoObjection | Verdict::Pending | Verdict::Unconfirmed(_) => None,
     }
 }

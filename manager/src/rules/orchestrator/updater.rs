@@ -91,6 +91,10 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
         pass.actions.extend(fail_by_requests(inputs, status, score));
         return;
     }
+    if let Some(noted) = with_unconfirmed_failures(inputs, status) {
+        pass.actions.push(noted);
+        return;
+    }
     if inputs.verdict.keeps_old_tasks() {
         return;
     }
@@ -272,6 +276,14 @@ fn why_failed(progress: &Progress<'_>) -> Option<String> {
 
 fn count(tasks: usize) -> String {
     if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
+}
+
+/// Keeps the numbers that an update goes on against, for the user's warning.
+fn with_unconfirmed_failures(inputs: &Inputs<'_>, status: &UpdateStatus) -> Option<StoreAction> {
+    let crate::rules::judge::Verdict::Unconfirmed(score) = inputs.verdict else { return None };
+    let score = Some(score);
+    (status.score != score)
+        .then(|| with_status(inputs.service, UpdateStatus { score, ..status.clone() }))
 }
 
 /// Fails an update or a canary, and keeps the numbers in its status.
