@@ -88,6 +88,13 @@ has 'built one' shoal stack build-log myshop
 refused '' shoal svc run-now myshop_bills
 soon grep -q "latest release: version 2 .*rolled back to version 1 ($first on main" "$top/chat.log"
 
+# A site that was closed by hand stays closed, and the last lines say so.
+git checkout -q index.html
+shoal svc scale -d myshop_web=0
+deploy
+has 'myshop_web is scaled to 0' cat "$said"
+is 'http://shop.test (answers 503)' tail -n 1 "$said"
+
 # Other files and another name, by `.env`. Only one of the nodes has the source of the bind.
 mkdir "$top/other"; cd "$top/other"
 printf 'COMPOSE_FILE=site.yml\nCOMPOSE_PROJECT_NAME=blog\n' >.env

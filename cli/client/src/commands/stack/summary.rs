@@ -42,8 +42,13 @@ pub(super) async fn show(
     }
     let status = watch::status(client, stack).await.unwrap_or_default();
     let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
-    let addresses = addresses(client, stack).await.unwrap_or_default();
-    let lines = addresses.iter().map(|line| format!("  {}\n", escaped(line)));
+    let services = services(client, stack).await.unwrap_or_default();
+    let stopped = services.iter().filter(|service| is_scaled_to_zero(service)).map(|service| {
+        let name = &service.spec.name;
+        format!("{name} is scaled to 0: `shoal svc scale {name}=1` starts it")
+    });
+    let addresses = addresses(client, &services).await.unwrap_or_default();
+    let lines = stopped.chain(addresses).map(|line| format!("  {}\n", escaped(&line)));
     print(&format!("{heading}\n{}", lines.collect::<String>()))
 }
 
@@ -62,20 +67,29 @@ fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<Strin
     })
 }
 
-/// The addresses of the stack's routes. If it has none, its published ports.
-async fn addresses(client: &Client, stack: &str) -> Result<Vec<String>> {
+async fn services(client: &Client, stack: &str) -> Result<Vec<Service>> {
     let call = filtered(client.get(&["services"]), &[format!("label={}", objects::label(stack))])?;
-    let services: Vec<Service> = call.json().await?;
+    call.json().await
+}
+
+/// Such a service has converged, but serves nobody. A file that gives no number of replicas leaves it so.
+fn is_scaled_to_zero(service: &Service) -> bool {
+    service.spec.mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0))
+}
+
+/// The addresses of the services' routes. If they have none, their published ports.
+async fn addresses(client: &Client, services: &[Service]) -> Result<Vec<String>> {
     let routes = client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send().await?;
-    let is_own = |route: &&RouteStatus| {
-        !route.closed && services.iter().any(|service| service.id == route.service_id)
+    let own_url = |route: &RouteStatus| {
+        let service = services.iter().find(|service| service.id == route.service_id)?;
+        Some(url(route, service))
     };
-    let urls: Vec<_> = routes.iter().filter(is_own).map(url).collect();
+    let urls: Vec<_> = routes.iter().filter(|route| !route.closed).filter_map(own_url).collect();
     if !urls.is_empty() {
         return Ok(urls);
     }
     let mut ports = Vec::new();
-    for service in &services {
+    for service in services {
         let published = service.endpoint.ports.iter().filter(|port| port.published_port != 0);
         ports.extend(published.map(|port| {
             format!("port {}/{} leads to {}", port.published_port, port.protocol, service.spec.name)
@@ -85,8 +99,11 @@ async fn addresses(client: &Client, stack: &str) -> Result<Vec<String>> {
     Ok(ports)
 }
 
-fn url(route: &RouteStatus) -> String {
+fn url(route: &RouteStatus, service: &Service) -> String {
     let scheme = if route.spec.tls == RouteTls::Off { "http" } else { "https" };
+    if is_scaled_to_zero(service) && route.spec.redirect.is_none() {
+        return format!("{scheme}://{}  (answers 503)", route.name);
+    }
     let state = route.certificate.as_ref().map(|certificate| certificate.state.as_str());
     match state.filter(|state| !["valid", "renewing"].contains(state)) {
         Some(state) => {
