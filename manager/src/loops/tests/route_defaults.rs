@@ -45,7 +45,7 @@ fn without_room_for_two_the_old_task_stops_first() {
 fn a_version_that_never_listens_is_rolled_back_after_two_minutes() {
     let mut world = site("");
     play(&mut world, "scale web 1, starting web, update web, wait 119, state web updating");
-    play(&mut world, "wait 2, state web rollback_completed, containers 1");
+    play(&mut world, "wait 2, healthy web, wait 6, state web rollback_completed, containers 1");
     let message = world.service("web").update_status.clone().unwrap().message;
     assert!(message.contains("`web.1` does not serve after 120s"), "{message}");
 }
