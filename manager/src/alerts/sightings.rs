@@ -53,7 +53,15 @@ impl Sightings {
             let has_returned = sighting.gone_at.take().is_some();
             sighting.returns = sighting.returns.saturating_add(has_returned.into());
             // The time under the last leader counts, or leaders that change quickly would never send anything.
-            let at = if is_first { condition.since.min(now) } else { now };
+            let at = match (is_first, sighting.reached_at.is_empty()) {
+                (true, _) => condition.since.min(now),
+                // The grace period before it was stored counts too, so that the two waits don't add up.
+                (false, true) => {
+                    let grace_ns = condition.meta.created_at.0.saturating_sub(condition.since.0);
+                    Timestamp(now.0.saturating_sub(grace_ns.max(0)))
+                }
+                (false, false) => now,
+            };
             for severity in [Severity::Notice, Severity::Warning, Severity::Critical] {
                 if severity <= condition.severity {
                     sighting.reached_at.entry(severity).or_insert(at);

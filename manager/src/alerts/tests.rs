@@ -28,6 +28,20 @@ fn a_change_is_sent_once_it_has_lasted() {
 }
 
 #[test]
+fn the_wait_counts_from_the_start_of_a_condition_and_not_from_the_end_of_its_grace() {
+    let mut run = Run::default();
+    run.pass(&[], Timestamp(0));
+    let mut late = [condition("a", 1)];
+    late[0].since = Timestamp::from_seconds(100);
+    late[0].meta.created_at = Timestamp::from_seconds(115);
+    run.pass(&late, Timestamp::from_seconds(115));
+    run.pass(&late, Timestamp::from_seconds(129));
+    assert!(run.outbox.queue.is_empty());
+    run.pass(&late, Timestamp::from_seconds(130));
+    assert_eq!(run.outbox.queue.len(), 1);
+}
+
+#[test]
 fn changes_that_are_close_share_a_message_and_messages_keep_their_distance() {
     check("0:a 10:aB 100:", "30:+B+a 130:-B-a");
     check("0:a 20:ab 21:abc", "30:+a 60:+b+c");
