@@ -5,6 +5,7 @@ use crate::netfeed::{Traffic, is_ingress_node};
 use crate::rules::Failure;
 use crate::rules::task::serves;
 use crate::store::{Route, State};
+use shoal_model::condition::{ConditionKind, Severity, Subject};
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteView};
 use shoal_model::ingress::TaskCounters;
@@ -62,6 +63,7 @@ impl Viewer<'_> {
             ));
         }
         problems.extend(obstacle(state, service, spec));
+        problems.extend(conditions(state, service.id));
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
         let mut certificate = certificate.map(|certificate| certificate.without_keys());
         if let Some(issued) =
@@ -114,9 +116,22 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     let mut lines = Vec::from_iter(missing);
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));
+        lines.extend(conditions(state, service.id));
     }
     lines.extend(crate::rules::labels::explain(state, service.id));
     lines
+}
+
+/// The reasons of the conditions that say that visitors of the service get no good answer.
+fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = String> {
+    let found = [
+        state.condition(ConditionKind::RouteUnanswered, Subject::Service(id)),
+        state.condition(ConditionKind::RouteFailing, Subject::Service(id)),
+        state.condition(ConditionKind::RoutePortsClosed, Subject::Cluster),
+    ];
+    let grave =
+        found.into_iter().flatten().filter(|condition| condition.severity > Severity::Notice);
+    grave.map(|condition| condition.reason().to_owned())
 }
 
 fn leads_to_tasks(route: &RouteSpec) -> bool {

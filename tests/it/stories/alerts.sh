@@ -288,6 +288,9 @@ routes() {
     began route_unanswered frozen
     has 'route `deaf.test`: service `deaf` does not listen on port 80' status
     has 'service `frozen` hangs' status
+    has 'service `frozen` hangs' shoal svc explain frozen
+    has 'service `frozen` hangs' shoal route ls
+    has 'port 443' shoal svc explain fine
     soon has 'keeps visitors from port 443 of `manager1`; neither visitors nor other nodes reach port 443 of `worker1`' status
 
     rules manager1 delete table inet own
