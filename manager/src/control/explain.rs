@@ -58,6 +58,10 @@ fn explain_requests(
         let outcome = if failed { "failed the last release" } else { "promoted the last canary" };
         return Some(format!("requests have {outcome}: {}", status.score?));
     };
+    let score = score.unwrap_or_default();
+    if !release.is_canary && score == Score::default() {
+        return None;
+    }
     let promotion = service.spec.promote_after_ms.map(Duration::from_millis);
     let outlook = match (release.rules(service, now), promotion) {
         (None, _) if service.spec.ignores_requests => {
@@ -71,7 +75,7 @@ fn explain_requests(
              {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
         ),
     };
-    Some(format!("so far {}; {outlook}", score.unwrap_or_default()))
+    Some(format!("so far {score}; {outlook}"))
 }
 
 fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {

@@ -237,6 +237,21 @@ fn an_alarm_lasts_while_the_only_client_still_fails_on_several_paths() {
 }
 
 #[test]
+fn a_site_with_few_visitors_that_fails_them_all_raises_an_alarm() {
+    for seed in 0..SEEDS {
+        let alarms = alarms(BROKEN, &[Load { per_second: 0.1, ..CROWD }], seed);
+        assert!(alarms[100..].iter().all(Option::is_some), "{alarms:?}");
+    }
+}
+
+#[test]
+fn a_short_outage_and_one_bad_path_do_not_add_up_to_an_alarm() {
+    let both: Program = |path, second| Some(if second < 3 || path == 1 { 1.0 } else { 0.0 });
+    let alarms = alarms(both, &[CROWD, Load { client: None, ..HAMMER }], 0);
+    assert!(alarms.iter().all(Option::is_none), "{alarms:?}");
+}
+
+#[test]
 fn a_bad_path_a_scanner_a_quiet_night_or_a_short_outage_raises_no_alarm() {
     let restart: Program = |_, second| Some(if second < 3 { 1.0 } else { 0.0 });
     for (program, loads) in [
@@ -244,7 +259,8 @@ fn a_bad_path_a_scanner_a_quiet_night_or_a_short_outage_raises_no_alarm() {
         (ONE_BAD_PATH, &[CROWD, Load { client: None, ..HAMMER }]),
         (BAD_FRONT_PAGE, &[CROWD, Load { path: Some(FRONT_PAGE), ..HAMMER }]),
         (ALL_BUT_FRONT_PAGE, &[SCANNER]),
-        (BROKEN, &[Load { per_second: 0.01, ..CROWD }]),
+        (BROKEN, &[]),
+        (ALL_BUT_FRONT_PAGE, &[Load { per_second: 0.02, ..CROWD }]),
         (FLAKY, &[CROWD]),
         (restart, &[CROWD]),
     ] {

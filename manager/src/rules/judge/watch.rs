@@ -10,7 +10,7 @@ use shoal_model::survey::{Counts, Tally};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Fewer failures of visitors within the window raise no alarm.
+/// Fewer failures of visitors within the window raise an alarm only if they are most of them, and probes fail too.
 const FAILURES_MIN: u64 = 5;
 /// So many failed probes confirm what visitors see.
 const FAILED_PROBES_MIN: u64 = 2;
@@ -109,11 +109,17 @@ impl Watch {
             && !serves_other_paths(&all);
         let share = failed_share(latest.visitors().plus(latest.probes));
         let degree = if share > 0.5 { Degree::Most } else { Degree::Many };
-        ((is_widespread || is_confirmed) && !is_well(latest.visitors())).then_some(degree)
+        // The rest of an earlier fault must not make one bad path look like many.
+        let is_one_path = latest.probes.failed == 0
+            && latest.visitors().failed >= FAILURES_MIN
+            && without_each(&latest.paths).any(|rest| rest.failed == 0);
+        let has_recovered = is_one_path || is_well(latest.visitors());
+        ((is_widespread || is_confirmed) && !has_recovered).then_some(degree)
     }
 
     fn is_suspect(&self, all: &Tally, now: Duration) -> bool {
-        self.is_large(all.visitors()) || self.is_large(all.visitors().plus(self.first(now)))
+        let with_first = all.visitors().plus(self.first(now));
+        self.is_large(all.visitors()) || self.is_large(with_first) || failed_share(with_first) > 0.5
     }
 
     fn is_large(&self, counts: Counts) -> bool {
