@@ -75,6 +75,17 @@ pub struct Backend {
     /// The task's [`crate::Task::version`].
     #[serde(default, with = "Added::<9, 285>")]
     pub version: u64,
+    #[serde(default, with = "Added::<9, 340>")]
+    pub moved_port: Option<MovedPort>,
+}
+
+/// A release has changed the port of a route, and a task of the version before still listens at the old one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedPort {
+    /// The port at which the task takes the requests.
+    pub old: u16,
+    /// The port that the route names now.
+    pub new: u16,
 }
 
 /// A certificate of a site, in PEM.

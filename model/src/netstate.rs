@@ -5,7 +5,7 @@
 //! knows when a change is in force everywhere.
 
 use crate::codec::{Added, ord_map};
-use crate::ingress::{ProxyReport, ProxyRoute, SiteCertificate};
+use crate::ingress::{MovedPort, ProxyReport, ProxyRoute, SiteCertificate};
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::route::{Host, ProxySettings, RouteKey};
 use crate::spec::{EndpointMode, OnPartition, PortConfig};
@@ -289,6 +289,9 @@ pub struct NetRouted {
     /// them. `None` comes from a leader of 0.1.0, which names neither: every node may then connect to every port.
     #[serde(default, with = "Added::<9, 101>")]
     pub ports: Option<BTreeSet<u16>>,
+    /// The tasks that still take requests at a port that their route no longer names.
+    #[serde(default, with = "Added::<9, 341>")]
+    pub moved_ports: BTreeMap<TaskId, MovedPort>,
 }
 
 /// Makes a node run a proxy. Ingress nodes have this record while the cluster has a route.

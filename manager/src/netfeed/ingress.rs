@@ -110,7 +110,12 @@ impl Targets {
             |name: &String| state.service_by_name(name).is_some_and(|found| !found.pending_delete);
         let asked = self.asked_as(&routed.name);
         let asked = asked.filter(|target| !target.preferred.iter().any(exists));
-        served.map(|((_, port), _)| *port).chain(asked.map(|target| target.port)).collect()
+        let old = routed.moved_ports.values().map(|moved| moved.old);
+        served
+            .map(|((_, port), _)| *port)
+            .chain(asked.map(|target| target.port))
+            .chain(old)
+            .collect()
     }
 
     fn asked_as<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a AuthTarget> {

@@ -1,6 +1,7 @@
 //! Pure conversion of stored objects into records for nodes.
 
 use super::ingress;
+use crate::rules::defaults::{moved_port, route_ports};
 use crate::rules::task::{in_rotation, is_lost, served_at_last_report};
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
@@ -142,6 +143,9 @@ fn routed(state: &State, service: &Service) -> Option<NetRouted> {
     let tasks =
         || state.tasks_by_service(service.id).filter(|task| !task.status.state.is_terminal());
     let canaries = tasks().filter(|task| service.is_canary(task) && in_rotation(state, task));
+    let ports = route_ports(state, service);
+    let earlier = tasks().filter(|task| task.spec_version < service.spec_version);
+    let moved_ports = earlier.filter_map(|task| Some((task.id, moved_port(task, &ports)?)));
     (!service.pending_delete).then(|| NetRouted {
         id: service.id,
         name: service.spec.name.clone(),
@@ -150,6 +154,7 @@ fn routed(state: &State, service: &Service) -> Option<NetRouted> {
         canary_percent: service.canary().map_or(0, |canary| canary.percent),
         // The catalogue adds them, because they also depend on the routes of other services.
         ports: Some(BTreeSet::new()),
+        moved_ports: moved_ports.collect(),
     })
 }
 

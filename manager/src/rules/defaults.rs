@@ -1,8 +1,10 @@
 //! When a service takes on the [defaults of a route](shoal_model::route_defaults), and what they ask of its tasks.
 
+use super::task::in_rotation;
 use crate::store::State;
+use shoal_model::ingress::MovedPort;
 use shoal_model::route_defaults::Defaults;
-use shoal_model::{Service, ServiceSpec, history, level};
+use shoal_model::{Service, ServiceSpec, Task, history, level};
 use std::collections::BTreeSet;
 
 /// The defaults of a service that is deployed with `spec`.
@@ -10,13 +12,17 @@ pub(crate) fn of_deployment(state: &State, spec: &ServiceSpec) -> Defaults {
     if state.feature_level() < level::V0_2 {
         return Defaults::Swarm;
     }
-    let settings = state.traefik_settings().filter(|_| spec.has_traefik_labels());
-    let has_label_routes = settings.is_some_and(|settings| {
-        let translation = state.translation_with(settings, Some(spec));
-        let mut routes = translation.routes_of(state.id_for(spec));
-        routes.any(|route| route.closed_by.is_none() && route.spec.task_port().is_some())
-    });
-    Defaults::BySpec { has_label_routes }
+    Defaults::BySpec { has_label_routes: !label_ports(state, spec).is_empty() }
+}
+
+/// The ports of the tasks that the open routes of Traefik's labels in `spec` would lead to.
+fn label_ports(state: &State, spec: &ServiceSpec) -> BTreeSet<u16> {
+    let Some(settings) = state.traefik_settings().filter(|_| spec.has_traefik_labels()) else {
+        return BTreeSet::new();
+    };
+    let translation = state.translation_with(settings, Some(spec));
+    let open = translation.routes_of(state.id_for(spec)).filter(|route| route.closed_by.is_none());
+    open.filter_map(|route| route.spec.task_port()).collect()
 }
 
 /// The defaults of `stored` once it has `spec`. Scaling and a rollback are no deployment, so a service of 0.1.0 keeps
@@ -44,4 +50,35 @@ pub(crate) fn route_ports(state: &State, service: &Service) -> Vec<u16> {
     }
     let ports = state.routes_of(service.id).filter_map(|route| route.spec.task_port());
     BTreeSet::from_iter(ports).into_iter().collect()
+}
+
+/// The port of the task that another has replaced in `ports`, the present [`route_ports`] of its service. `None` unless
+/// exactly one has gone and one has come, because nothing else says which belong together.
+pub(crate) fn moved_port(task: &Task, ports: &[u16]) -> Option<MovedPort> {
+    let only_in = |these: &[u16], others: &[u16]| {
+        let mut own = these.iter().copied().filter(|port| !others.contains(port));
+        own.next().filter(|_| own.next().is_none())
+    };
+    Some(MovedPort {
+        old: only_in(&task.route_ports, ports)?,
+        new: only_in(ports, &task.route_ports)?,
+    })
+}
+
+/// Whether `spec` moves a route away from the port at which a task serves it. That is a release like any other: the port
+/// may be a mistake, so new tasks must prove it while the old ones serve.
+pub(crate) fn moves_port(
+    state: &State,
+    stored: &Service,
+    spec: &ServiceSpec,
+    defaults: Defaults,
+) -> bool {
+    if !defaults.apply_to(spec) {
+        return false;
+    }
+    let mut ports = label_ports(state, spec);
+    ports.extend(spec.routes.iter().filter_map(|route| route.task_port()));
+    let ports = Vec::from_iter(ports);
+    let mut tasks = state.tasks_by_service(stored.id);
+    tasks.any(|task| in_rotation(state, task) && moved_port(task, &ports).is_some())
 }

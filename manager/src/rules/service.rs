@@ -33,11 +33,12 @@ pub(crate) fn update(
 ) -> Result<Vec<StoreAction>, Failure> {
     let spec = if rollback { protection::for_rollback(state, &spec) } else { spec };
     check_update(state, stored, &spec)?;
-    let ends =
-        canary::ended_by(state, stored, &spec, rollback, replaces_tasks(&stored.spec, &spec))?;
-    let is_forced = spec.task.force_update > stored.spec.task.force_update;
     let defaults = defaults::after_change(state, stored, &spec, rollback);
-    let mut service = Service { defaults, ..changed(stored, spec, now) };
+    let moves_port = defaults::moves_port(state, stored, &spec, defaults);
+    let replaces = moves_port || replaces_tasks(&stored.spec, &spec);
+    let ends = canary::ended_by(state, stored, &spec, rollback, replaces)?;
+    let is_forced = spec.task.force_update > stored.spec.task.force_update;
+    let mut service = Service { defaults, ..with_spec(stored, spec, replaces, now) };
     if rollback {
         mark_rollback(&mut service);
     } else if is_forced && service.spec.schedule.is_some() {
@@ -360,7 +361,13 @@ fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 
 /// The service with its new spec. The count of task versions moves only when tasks are replaced.
 pub(crate) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
-    let replaces_tasks = spec.schedule.is_none() && replaces_tasks(&stored.spec, &spec);
+    let replaces = replaces_tasks(&stored.spec, &spec);
+    with_spec(stored, spec, replaces, now)
+}
+
+/// `replaces` says whether the running tasks are out of date. Those of a scheduled job end as they are.
+fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp) -> Service {
+    let replaces_tasks = spec.schedule.is_none() && replaces;
     let mut service = stored.clone();
     let [old_times, new_times] = [&stored.spec, &spec]
         .map(|it| it.schedule.as_ref().map(|schedule| (&schedule.times, &schedule.zone.name)));

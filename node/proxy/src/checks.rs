@@ -127,7 +127,7 @@ async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     let port = route.source.port;
     let unanswered_since = task.vitals.at(port).unanswered_since;
     if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE) {
-        let stream = timeout(REACTION_TIMEOUT, TcpStream::connect((task.address, port))).await??;
+        let stream = timeout(REACTION_TIMEOUT, TcpStream::connect(task.socket(port))).await??;
         if reacts(stream).await {
             task.vitals.reacted(port);
             return Ok(true);
@@ -178,6 +178,7 @@ mod tests {
             addr: [127, 0, 0, 1].into(),
             is_canary: false,
             version: 1,
+            moved_port: None,
         };
         let mut state = IngressState::default();
         state.routes.insert("shop.test".parse().unwrap(), route);

@@ -156,7 +156,7 @@ impl Exchange<'_> {
                 continue;
             };
             let was_avoided = lease.task.is_avoided(kind.port);
-            let connecting = Link::connect((lease.task.address, kind.port).into(), kind);
+            let connecting = Link::connect(lease.task.socket(kind.port), kind);
             // Boxed, so that the future of every request is not as large as this rare one.
             match Box::pin(timeout(self.limits.connect, connecting)).await {
                 Ok(Ok(link)) => return Ok((lease, link, false)),

@@ -57,8 +57,7 @@ pub(crate) async fn send(
     request: Request<Upload>,
 ) -> Result<StatusCode, Failure> {
     let kind = Kind { port: route.source.port, is_http2: is_http2(route), owner: None };
-    let mut link =
-        Link::connect((task.address, kind.port).into(), kind).await.map_err(Failure::Connect)?;
+    let mut link = Link::connect(task.socket(kind.port), kind).await.map_err(Failure::Connect)?;
     let response = link.send(request).await.map_err(|error| {
         if error.error().is_parse() { Failure::NotHttp } else { Failure::Closed }
     })?;

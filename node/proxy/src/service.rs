@@ -56,7 +56,9 @@ impl Service {
         let mut groups = [Vec::new(), Vec::new()];
         for backend in &backends.tasks {
             let task = old.remove(&(backend.task_id, backend.addr));
-            groups[usize::from(backend.is_canary)].push(task.unwrap_or_else(|| Task::new(backend)));
+            let task = task.unwrap_or_else(|| Task::new(backend));
+            *task.moved_port.lock() = backend.moved_port;
+            groups[usize::from(backend.is_canary)].push(task);
         }
         self.members.send_replace(Members { source: backends.clone(), groups });
         old.into_values().inspect(|task| task.remove()).collect()
@@ -127,6 +129,7 @@ mod tests {
             addr: [127, 0, 0, 1].into(),
             is_canary: *id == 2,
             version: 1,
+            moved_port: None,
         };
         Backends { tasks: ids.iter().map(backend).collect(), canary_percent: 10 }
     }

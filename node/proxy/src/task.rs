@@ -5,9 +5,9 @@ use crate::meter::MeterSlot;
 use crate::vitals::Vitals;
 use parking_lot::Mutex;
 use shoal_model::TaskId;
-use shoal_model::ingress::{Backend, TaskCounters};
+use shoal_model::ingress::{Backend, MovedPort, TaskCounters};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
@@ -23,6 +23,7 @@ pub(crate) struct Task {
     pub(crate) id: TaskId,
     pub(crate) address: IpAddr,
     pub(crate) version: u64,
+    pub(crate) moved_port: Mutex<Option<MovedPort>>,
     /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
     pub(crate) token: String,
     pub(crate) meter: MeterSlot,
@@ -53,6 +54,7 @@ impl Task {
             id: backend.task_id,
             address: backend.addr,
             version: backend.version,
+            moved_port: Mutex::new(backend.moved_port),
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
             meter: MeterSlot::default(),
             vitals: Vitals::default(),
@@ -63,6 +65,12 @@ impl Task {
             is_removed: AtomicBool::new(false),
             pool: Mutex::default(),
         })
+    }
+
+    /// Where the task takes the requests of a route that names `port`.
+    pub(crate) fn socket(&self, port: u16) -> SocketAddr {
+        let moved = self.moved_port.lock().filter(|moved| moved.new == port);
+        SocketAddr::new(self.address, moved.map_or(port, |moved| moved.old))
     }
 
     pub(crate) fn active(&self) -> u64 {

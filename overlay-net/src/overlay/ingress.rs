@@ -59,6 +59,7 @@ fn backends(
             addr,
             is_canary: routed.canaries.contains(&task_id),
             version: member.version,
+            moved_port: routed.moved_ports.get(&task_id).copied(),
         })
     };
     let rotation = outlook.rotation(on_partition, members.iter().copied());
@@ -88,6 +89,7 @@ mod tests {
             canaries: [TaskId::from_bits(CANARY.into())].into(),
             canary_percent: 10,
             ports: None,
+            moved_ports: BTreeMap::new(),
         })
     }
 

@@ -82,9 +82,15 @@ ports() {
   shoal svc update -q --update-deadline 1m --update-monitor 1s --mount-add src=files,dst=/files,ro web
   shoal svc update -q --env-add V=3 --args "sh -c 'sleep 2; $serve'" web
   soon grep -q 3 load
+  # The old task keeps its port while a new one tries another, whether that is a mistake or not.
+  third=$(tasks web)
+  refused 'port 81 takes no connection' shoal svc update --route-add shop.test:81,tls=off --update-deadline 6s web
+  is "$third" tasks web
+  shoal svc update -q --route-add shop.test:8080,tls=off --env-add AT=8080 --env-add V=4 web
+  soon grep -q 4 load
   touch enough
   wait $load
-  is '1 3' sort -u load
+  is '1 3 4' sort -u load
 }
 
 # `hold` opens a request in the only task of `web`, whose container it names `old`.

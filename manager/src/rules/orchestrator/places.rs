@@ -4,6 +4,7 @@ use super::inputs::{Inputs, NodePresence, Place, is_wanted};
 use super::new_task::TaskFactory;
 use super::restart::{self, Verdict};
 use crate::rules::Pass;
+use crate::rules::defaults::{moved_port, route_ports};
 use crate::rules::expansion::container_of;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
@@ -74,6 +75,7 @@ pub(crate) fn is_current(state: &State, service: &Service, task: &Task) -> bool 
     task.spec_version >= service.spec_version
         || (has_spec_of(state, service, task)
             && task.ports == service.ports
+            && moved_port(task, &route_ports(state, service)).is_none()
             && (task.needs_network() || service.spec.routes.is_empty())
             && (task.on_partition == state.own_on_partition(service, task)
                 || state.fails_over(task)))

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// short migration, and the old task serves meanwhile.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(120);
 
-/// A change of the routes replaces no task, so a task that is not ready may be waiting for a port that no route has any
+/// Most changes of the routes replace no task, so a task that is not ready may be waiting for a port that no route has any
 /// more. This gives such tasks the present ports. A task that serves is never written, because that would restart its
 /// probation.
 pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> {

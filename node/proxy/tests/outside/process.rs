@@ -88,6 +88,7 @@ pub(crate) fn backends(port: u16, numbers: &[u8]) -> Backends {
         addr: [127, 0, 0, *number].into(),
         is_canary: false,
         version: 1,
+        moved_port: None,
     };
     Backends { tasks: numbers.iter().map(task).collect(), canary_percent: 0 }
 }
