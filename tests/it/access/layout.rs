@@ -225,6 +225,8 @@ impl Layout {
                 Guard::Redirect => ",redirect=elsewhere.test".to_owned(),
             };
             line += &format!(" --route svc{index}.test{rest}");
+            // The test listens in the task only once it runs, and a task with data does not wait for its port.
+            line += " --mount type=bind,src=/dev/null,dst=/data";
         }
         line + " --stop-signal KILL busybox sleep 100000"
     }
