@@ -23,7 +23,7 @@ streams() {
     is 'red tiger-lily tiger-lily' run app sh -c 'sleep 0.3; echo $COLOUR $PW; cat /run/secrets/pw'
     soon is_clean
     is '{{x}} other 7 /tmp' run -e 'COLOUR={{x}}' -e PW=other -u 7 -w /tmp app sh -c 'echo $COLOUR $PW $(id -u) $PWD'
-    is 'a b' run --entrypoint 'echo a' app b
+    is 'a b' run --rm --entrypoint 'echo a' app b
     is 42 code run app sh -c 'exit 42 # private-word'
     is 127 code run app no-such-program
     is 125 code run no-such-service true
