@@ -69,7 +69,10 @@ pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: boo
                     let why = "no other manager of its architecture is up";
                     return Ok(Look::Done(Some(warning(why))));
                 }
-                warning("no manager has finished a copy (is its disk nearly full?)")
+                warning(
+                    "no manager has finished a copy (a manager takes none while its disk is more \
+                     than 75% full, or what its `image-disk-marks` says)",
+                )
             }
             Ok(SecondCopy::Unknown) => unknown(),
             Err(error) if is_retryable(&error, client.has_had_answer()) => unknown(),
