@@ -195,7 +195,24 @@ fn explain_update(
             task.name(),
             service.rollout().probation()
         ),
-        None => "the update is waiting for --update-delay or --update-monitor to pass".to_owned(),
+        None => match crashed_since(state, service, status.started_at) {
+            Some(task) => format!(
+                "`{}` has crashed during the update\n  way out: see `shoal svc logs {name}` and \
+                 correct the service{undo}",
+                task.name()
+            ),
+            None => {
+                "the update is waiting for --update-delay or --update-monitor to pass".to_owned()
+            }
+        },
+    })
+}
+
+/// A task that was made since then and has crashed, even if its node has started it again.
+fn crashed_since<'a>(state: &'a State, service: &Service, since: Timestamp) -> Option<&'a Task> {
+    newest_of_slots(state, service).into_iter().find(|task| {
+        let has_crashed = task.status.state == TaskState::Failed || !task.status.exits.is_empty();
+        has_crashed && task.meta.created_at >= since
     })
 }
 
