@@ -5,6 +5,7 @@
 mod labels;
 pub(crate) mod nodes;
 pub(crate) mod services;
+mod spelling;
 mod stacks;
 mod volumes;
 

@@ -1,0 +1,35 @@
+//! Labels of a service that are nearly one of Shoal's settings. Any label is valid, so they would be kept without a word.
+
+const PREFIX: &str = "shoal.";
+
+/// The labels that stand for settings of a service, without the prefix. `shoal_wire::docker::settings` reads them.
+const SETTINGS: &str = "apart autoscale cloud-metadata cpu-shares devices down-limit drain-timeout \
+    follow-image judge liveness near on-partition overlap privileged promote-after readiness \
+    rebalance rebalance-after routes schedule secret-env shm-size sticky time-zone update-deadline";
+
+/// Names the setting that the label was probably meant to be.
+pub(super) fn warning(label: &str) -> Option<String> {
+    let name = label.strip_prefix(PREFIX)?;
+    let slips_max = if name.len() <= "routes".len() { 1 } else { 2 };
+    let lower = name.to_lowercase();
+    let meant = SETTINGS.split(' ').find(|own| {
+        own.len().abs_diff(name.len()) <= slips_max
+            && strsim::damerau_levenshtein(&lower, own) <= slips_max
+    })?;
+    (meant != name)
+        .then(|| format!("the label `{label}` has no effect; did you mean `{PREFIX}{meant}`?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_near_miss_of_a_setting_gets_a_warning() {
+        assert!(warning("shoal.drain_timeout").unwrap().ends_with("`shoal.drain-timeout`?"));
+        assert!(warning("shoal.Sticky").unwrap().ends_with("`shoal.sticky`?"));
+        for label in ["shoal.drain-timeout", "shoal.team", "shoal.notes", "drain_timeout"] {
+            assert_eq!(warning(label), None, "{label}");
+        }
+    }
+}
