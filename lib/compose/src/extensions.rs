@@ -28,7 +28,7 @@ const EXTENSIONS: [(&str, &[&str]); 2] = [
 ];
 
 /// Words that show what a key was meant for, each row with the way to say it. The first row with one of a key's words counts.
-const GUESSES: [(&str, &str); 18] = [
+const GUESSES: [(&str, &str); 19] = [
     ("backup restic", "backups are `x-backup`, under a volume"),
     (
         "copy copies standby replicate replication failover",
@@ -46,6 +46,10 @@ const GUESSES: [(&str, &str); 18] = [
     (
         "job once oneshot migrate migration",
         "a job has `deploy.mode: replicated-job`, and others wait for it with `depends_on`",
+    ),
+    (
+        "stopped maintenance",
+        "write `stopped-page=CONFIG` in a route of `x-routes`, under a service",
     ),
     (
         "route routing domain host hostname url ingress proxy tls ssl http certificate redirect port expose sticky auth",

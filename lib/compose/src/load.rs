@@ -6,7 +6,7 @@ use crate::node::{Body, Entries, Files, Node, Source, Variables, joined, unreada
 use crate::report::{Report, suggestion};
 use crate::variables::Interpolation;
 use crate::{merge, read, short, yaml};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -44,9 +44,18 @@ pub struct Project<'a> {
     pub(crate) disabled: Entries,
     pub(crate) files: Files<'a>,
     pub(crate) report: Rc<Report>,
+    env_paths: BTreeSet<PathBuf>,
 }
 
 impl Project<'_> {
+    /// The files of the secrets and the env files, which no image should have. Some of them may not exist.
+    pub fn private_files(&self) -> BTreeSet<PathBuf> {
+        let secrets = self.root.get("secrets").and_then(|section| section.entries().ok());
+        let secrets = secrets.unwrap_or_default().into_iter();
+        let paths = secrets.filter_map(|(_, secret)| secret.get("file")?.path().ok());
+        paths.chain(self.env_paths.iter().cloned()).collect()
+    }
+
     /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.
     pub fn warnings(&self) -> Vec<String> {
         self.report.warnings()
@@ -102,7 +111,13 @@ pub fn variables(input: &Input<'_>) -> Result<BTreeMap<String, String>> {
     let named = |path: &PathBuf| Named { path: joined(&input.dir, path), by: None };
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
     let fill = Interpolation::new(Files::new(input.read), Rc::default());
-    let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
+    let mut loader = Loader {
+        input,
+        fill,
+        including: Vec::new(),
+        bases: BTreeMap::new(),
+        env_paths: BTreeSet::new(),
+    };
     loader.variables(&input.dir, &env_files, &input.variables)
 }
 
@@ -114,7 +129,13 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     let files: Vec<_> = input.files.iter().map(named).collect();
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
     let fill = Interpolation::new(Files::new(input.read), report.clone());
-    let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
+    let mut loader = Loader {
+        input,
+        fill,
+        including: Vec::new(),
+        bases: BTreeMap::new(),
+        env_paths: BTreeSet::new(),
+    };
     let mut root = loader.project(&files, None, &env_files, &input.variables)?;
     let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
     let profiles: Vec<&str> = match input.profiles {
@@ -127,7 +148,7 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     if input.interpolate {
         services.values_mut().try_for_each(|service| loader.environment(service))?;
     }
-    Ok(Project { root, disabled, files: loader.fill.files, report })
+    Ok(Project { root, disabled, files: loader.fill.files, report, env_paths: loader.env_paths })
 }
 
 /// A file, and the node that names it unless the command line does.
@@ -152,6 +173,8 @@ struct Loader<'a, 'b> {
     including: Vec<PathBuf>,
     /// The files that `extends` has read for the present project.
     bases: BTreeMap<PathBuf, Rc<Node>>,
+    /// The env files that were looked for.
+    env_paths: BTreeSet<PathBuf>,
 }
 
 impl Loader<'_, '_> {
@@ -217,6 +240,7 @@ impl Loader<'_, '_> {
         let usual = [Named { path: dir.join(".env"), by: None }];
         let mut found = Variables::new();
         for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
+            self.env_paths.insert(path.clone());
             let checked =
                 if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
             match checked.and_then(|()| self.fill.files.text(path)) {
@@ -358,6 +382,10 @@ impl Loader<'_, '_> {
             let Some(files) = service.remove(key) else { continue };
             let mut found = Variables::new();
             let listed = files.reported(files.items()).unwrap_or_default();
+            if key == "env_file" {
+                let paths = listed.iter().filter_map(|file| file.get("path")?.path().ok());
+                self.env_paths.extend(paths);
+            }
             each(listed, |file| self.env_file(file, &mut found));
             // A section of the wrong shape is skipped here. The conversion reports it later.
             let Ok(entries) = service.section(section) else { continue };

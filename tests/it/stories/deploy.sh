@@ -108,3 +108,18 @@ has 'a path on the server' cat "$said"
 is 2 grep -c 'does not exist' "$said"
 has '`x-cron`: it has no effect' cat "$said"
 has 'service news_app: create' shoal deploy --plan -p news
+
+# Secrets and env files that a build could copy, and settings that are nearly right.
+mkdir "$top/leaky"; cd "$top/leaky"
+echo 'FROM busybox' >Dockerfile; echo word >password.txt; echo A=1 >app.env
+echo 'secrets: {password: {file: ./password.txt}}
+services: {app: {build: ., env_file: app.env, secrets: [password], x-stopped-page: closed, deploy: {labels: {shoal.drain_timeout: 9s}}}}' >compose.yaml
+deploy --plan
+has "add the line \`password.txt\` to $(pwd -P)/.dockerignore" cat "$said"
+has 'add the line `app.env`' cat "$said"
+has 'did you mean `shoal.drain-timeout`?' cat "$said"
+has 'write `stopped-page=CONFIG`' cat "$said"
+printf '*.txt\napp.env\n' >.dockerignore
+deploy --plan
+no_match dockerignore "$said"
+refused 'canary <PERCENT>' shoal deploy --promote-after 1m

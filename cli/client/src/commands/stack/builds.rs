@@ -27,7 +27,7 @@ pub(super) struct DueBuild {
     place: String,
     /// The images of those services. The build's tags include them.
     images: Vec<String>,
-    build: Build,
+    pub(super) build: Build,
 }
 
 /// The builds that this deployment needs.

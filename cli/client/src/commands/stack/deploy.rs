@@ -1,7 +1,8 @@
 //! `deploy` and `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
 
 use super::files::{self, Loaded};
-use super::{builds, images, release, rights, summary, watch};
+use super::objects::warn;
+use super::{builds, exposure, images, release, rights, summary, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -22,7 +23,8 @@ use shoal_wire::v1::stack::{
 pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<String>) -> Result<()> {
     let options = DeployOptions { canary: args.canary, ..watch::options(&args.wait)? };
     let is_chosen_here = name.is_none() || args.files.compose_file.is_empty();
-    let Loaded { mut stack, file, names, folder, foreign_files } = files::stack(&args.files, name)?;
+    let Loaded { mut stack, file, names, folder, foreign_files, private_files } =
+        files::stack(&args.files, name)?;
     let name = stack.name.clone();
     if is_chosen_here && !args.wait.quiet {
         eprintln!("Stack {name}, from {}", names.join(" and "));
@@ -41,6 +43,7 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     };
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
     let due = builds::due(client, args, &stack.services).await?;
+    exposure::warnings(due.iter().map(|due| &due.build), &private_files).iter().for_each(warn);
     // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
     let (release, build_log) = if options.plan {
         print(&builds::plan(&due))?;

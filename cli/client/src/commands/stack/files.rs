@@ -26,6 +26,8 @@ pub(super) struct Loaded {
     pub(super) folder: PathBuf,
     /// The files outside of that folder that were read because the Compose files name them.
     pub(super) foreign_files: BTreeSet<PathBuf>,
+    /// The files of the secrets, and the env files.
+    pub(super) private_files: BTreeSet<PathBuf>,
 }
 
 /// Reads the files. Without `name`, the stack has the name that Compose would give the project.
@@ -54,7 +56,9 @@ pub(super) fn stack(flags: &FileFlags, name: Option<String>) -> Result<Loaded> {
     let shown =
         |path: &PathBuf| path.strip_prefix(&input.dir).unwrap_or(path).display().to_string();
     let names = files.iter().map(shown).collect();
-    Ok(Loaded { stack, file: project.to_yaml_without_secrets(), names, folder, foreign_files })
+    let file = project.to_yaml_without_secrets();
+    let private_files = project.private_files();
+    Ok(Loaded { stack, file, names, folder, foreign_files, private_files })
 }
 
 pub(crate) fn config(args: &ConfigArgs) -> Result<()> {

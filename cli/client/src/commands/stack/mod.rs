@@ -8,6 +8,7 @@ mod decision;
 mod deploy;
 mod discovery;
 mod edit;
+mod exposure;
 mod files;
 mod images;
 mod objects;
