@@ -41,6 +41,12 @@ pub(super) fn is_clearly_worse(counts: Versions<Counts>, is_canary: bool) -> boo
         && g_statistic(old, new) >= CERTAIN
 }
 
+/// Whether these shares would fail an update, if there were enough requests to rule chance out.
+pub(super) fn fails_most_unlike_old(counts: Versions<Counts>) -> bool {
+    let share = failed_share(counts.new);
+    share > 0.5 && share > 2.0 * failed_share(at_worst(counts.old))
+}
+
 /// Whether the new version may be worse. That is a reason to look closer, and not to promote it.
 pub(super) fn seems_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
     let Versions { old, new } = counts;

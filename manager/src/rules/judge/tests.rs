@@ -98,6 +98,15 @@ fn a_version_that_fails_a_part_is_caught_if_many_see_it_or_probes_confirm_it() {
 }
 
 #[test]
+fn an_update_does_not_go_on_while_a_slow_trickle_of_requests_speaks_against_it() {
+    let loads = [Load { per_second: 3.0, ..CROWD }];
+    let site = Site { new: ALL_BUT_FRONT_PAGE, loads: &loads, percent: 25, ..UPDATE };
+    for run in runs(site, 50) {
+        assert!(run.failed < NEVER && run.last_went_on < Duration::from_secs(10), "{run:?}");
+    }
+}
+
+#[test]
 fn a_version_that_hangs_fails_but_one_that_listens_before_it_has_loaded_is_waited_for() {
     let hangs: Program = |_, _| None;
     let loads_slowly: Program = |_, second| (second >= 20).then_some(0.0);
@@ -275,6 +284,8 @@ fn a_bad_path_a_scanner_a_quiet_night_or_a_short_outage_raises_no_alarm() {
 #[derive(Debug)]
 struct Run {
     went_on: Duration,
+    /// When an update was last free to go on.
+    last_went_on: Duration,
     failed: Duration,
     proven: Duration,
     probes: u64,
@@ -292,7 +303,8 @@ fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
     let mut now = Duration::ZERO;
     trial.line_up(Lineup { tasks, percent: site.percent }, now);
     let nodes = BTreeSet::from_iter((0..site.nodes).map(NodeId::from_bits));
-    let mut run = Run { went_on: NEVER, failed: NEVER, proven: NEVER, probes: 0 };
+    let mut run =
+        Run { went_on: NEVER, last_went_on: now, failed: NEVER, proven: NEVER, probes: 0 };
     while now < limit && run.failed.min(run.proven) == NEVER {
         let step = Duration::from_millis(if trial.is_urgent(now) { 200 } else { 1_000 });
         for node in 0..site.nodes {
@@ -306,7 +318,10 @@ fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
         }
         now += step;
         match trial.assess(Some(Rules { promote_after: site.promote_after }), &nodes, now) {
-            Verdict::NoObjection | Verdict::Unconfirmed(_) => run.went_on = run.went_on.min(now),
+            Verdict::NoObjection | Verdict::Unconfirmed(_) => {
+                run.went_on = run.went_on.min(now);
+                run.last_went_on = now;
+            }
             Verdict::Pending => {}
             Verdict::Failed(_) => run.failed = now,
             Verdict::Proven(_) => run.proven = now,

@@ -8,7 +8,9 @@ use super::evidence::{
     Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
 };
 use super::release::{Lineup, Release, Rules, Verdict};
-use super::statistics::{LARGE_SHARE, at_worst, failed_share, is_clearly_worse, seems_worse};
+use super::statistics::{
+    LARGE_SHARE, at_worst, failed_share, fails_most_unlike_old, is_clearly_worse, seems_worse,
+};
 use super::watch::{Degree, Watch};
 use shoal_model::NodeId;
 use shoal_model::survey::{Compared, Comparison, Counts, Score, Versions};
@@ -33,8 +35,8 @@ const URGENT_FOR: Duration = Duration::from_secs(10);
 const SILENCE_NOTICED: Duration = Duration::from_secs(2);
 /// After this long it has failed. Some servers listen at once, and take that long to load their program.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same as [`WAIT_MAX`], while the new version is silent.
-const SILENT_WAIT_MAX: Duration = Duration::from_secs(50);
+/// The same as [`WAIT_MAX`], while the new version is silent, or only more requests are missing to fail it.
+const LONG_WAIT_MAX: Duration = Duration::from_secs(50);
 /// Within this time both versions get a probe, even if those of one run into their timeout.
 const PROBED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -265,7 +267,10 @@ impl Trial {
         let visitors = if is_well { score.visitors.new } else { Counts::default() };
         let is_tried = visitors.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
         let is_cleared = is_tried && self.suspected_since.is_none();
-        if self.silent_for(now) >= SILENCE_NOTICED && self.compared_for(now) < SILENT_WAIT_MAX {
+        let is_failing =
+            self.total.visitor_views(nodes.len() > 1).into_iter().all(fails_most_unlike_old);
+        let is_silent = self.silent_for(now) >= SILENCE_NOTICED;
+        if (is_failing || is_silent) && self.compared_for(now) < LONG_WAIT_MAX {
             return Verdict::Pending;
         }
         if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
