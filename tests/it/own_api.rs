@@ -20,6 +20,7 @@ const OBJECTS: &str = r#"
     shoal svc create -d --name stuck --constraint node.hostname==none busybox true
     shoal svc create -d --name job --schedule @yearly busybox true
 "#;
+const ONE_OFF: &str = r#"{"Args":["true"]}"#;
 
 #[test]
 fn root_every_json_answer_fits_the_openapi_document() {
@@ -34,7 +35,14 @@ fn root_every_json_answer_fits_the_openapi_document() {
         let mut unchecked = json_operations(&document);
         let image = format!("?name={REGISTRY}/shop:1");
         let task = test.shoal("manager1", "svc ps -q web").await;
-        for (route, name, query, body) in calls(&image, task.trim()) {
+        let (_, one_off) = request(test, "POST /shoal/v1/services/stuck/one-offs", ONE_OFF);
+        let one_off: Value = serde_json::from_str(&one_off).unwrap();
+        let one_off_calls = [
+            ("get /one-offs/{name}", one_off["ID"].as_str().unwrap(), "", ""),
+            ("post /services/{name}/one-offs", "stuck", "", ONE_OFF),
+        ];
+        let all_calls = one_off_calls.into_iter().chain(calls(&image, task.trim()));
+        for (route, name, query, body) in all_calls {
             let (method, path) = route.split_once(' ').unwrap();
             let line = format!(
                 "{} /shoal/v1{}{query}",
