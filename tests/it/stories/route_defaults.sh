@@ -91,6 +91,12 @@ ports() {
   touch enough
   wait $load
   is '1 3 4' sort -u load
+
+  # The first new task crashes after its monitor window, while the update waits to replace the second.
+  site late -q --route late.test:80,tls=off --replicas 2 --update-monitor 100ms --update-delay 1h
+  shoal svc update -d --env-add V=2 --args "sh -c '($serve) & sleep 5; exit 1'" late
+  soon is rollback_completed state late
+  has '1 task of the new version failed' docker service inspect -f '{{.UpdateStatus.Message}}' late
 }
 
 # `hold` opens a request in the only task of `web`, whose container it names `old`.

@@ -5,7 +5,7 @@ use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probati
 use super::restart::ended_badly;
 use crate::store::{State, check_fit, holds_node};
 use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
-use shoal_model::task::RefusalKind;
+use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Service, Task, TaskState, Timestamp};
 use std::collections::BTreeSet;
@@ -82,6 +82,17 @@ impl<'a> Progress<'a> {
 
     pub(super) fn at(&self, stages: &[Stage]) -> impl Iterator<Item = &Step<'a>> {
         self.steps.iter().filter(|step| stages.contains(&step.stage))
+    }
+
+    /// A crash of the place's new task that its node has repaired, because the monitor window was over. It counts as a
+    /// failure only with the defaults of a route, and only while the service can still go back.
+    pub(super) fn late_crash(&self, step: &Step<'a>) -> Option<&'a ExitRecord> {
+        let status = self.service.update_status.as_ref()?;
+        let counts = self.service.has_route_defaults()
+            && !status.state.is_rollback()
+            && self.service.rollout().failure_action == FailureAction::Rollback;
+        let new = step.new.filter(|new| counts && self.is_own(new))?;
+        new.status.exits.iter().find(|exit| exit.is_crash())
     }
 
     /// How many places have had their turn in this update, or have it now.

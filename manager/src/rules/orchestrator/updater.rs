@@ -81,7 +81,10 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
 
 fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
     let config = inputs.service.rollout();
-    let failed = progress.steps.iter().filter(|step| !step.failures.is_empty()).count() as u64;
+    let steps = progress.steps.iter();
+    let failed =
+        steps.filter(|step| !step.failures.is_empty() || progress.late_crash(step).is_some());
+    let failed = failed.count() as u64;
     let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
     if failed > tolerated && config.failure_action != FailureAction::Continue {
         pass.actions.extend(fail(inputs, status, &why_failed(progress).unwrap_or_default()));
@@ -267,9 +270,11 @@ fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, p
 
 fn why_failed(progress: &Progress<'_>) -> Option<String> {
     let mut failed = progress.steps.iter().filter_map(|step| {
-        step.failures.first().copied().or(step.new.filter(|_| step.stage == Stage::Failed))
+        let task =
+            step.failures.first().copied().or(step.new.filter(|_| step.stage == Stage::Failed));
+        task.map(|task| &task.status.err).or_else(|| Some(&progress.late_crash(step)?.reason))
     });
-    let err = &failed.next()?.status.err;
+    let err = failed.next()?;
     let colon = if err.is_empty() { "" } else { ": " };
     Some(format!("{} of the new version failed{colon}{err}", count(1 + failed.count())))
 }
