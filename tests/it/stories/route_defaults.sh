@@ -27,7 +27,8 @@ choice() {
   # Docker's SDK for Python writes a spec back with the defaults that were inserted.
   api 'services/web?insertDefaults=true' | python3 -c 'import json, sys; json.dump(json.load(sys.stdin)["Spec"], sys.stdout)' >spec.json
   api "services/web/update?version=$(docker service inspect -f '{{.Version.Index}}' web)" -d @spec.json
-  update --mount-add type=volume,src=data,dst=/data web
+  has 'failure_action: rollback' update --mount-add type=volume,src=data,dst=/data web
+  lacks 'failure_action' update --env-add A=1 web
   is 'stop-first pause' rules web
   update --mount-rm /data web
   is 'start-first rollback' rules web
@@ -54,6 +55,15 @@ END
     is 'stop-first pause' rules shop_stated
   done
   has 'drain timeout: 60s' shoal svc inspect --pretty shop_stated
+
+  # Docker's client drops the keys that it does not know.
+  echo secret | docker secret create password -
+  echo 'services: {web: {image: busybox, deploy: {replicas: 0}, x-routes: ["keys.test:80"], x-secret-env: {PASSWORD: password}}}' >keys.yaml
+  shoal stack deploy --resolve-image never -c keys.yaml keys
+  lacks 'not meant' shoal stack deploy --resolve-image never -c keys.yaml keys
+  docker stack deploy --resolve-image never -c keys.yaml keys >said 2>&1
+  grep 'loses the route .keys.test' said
+  grep 'no longer gets .PASSWORD. from a secret' said
 
   shoal swarm update --traefik-labels --force
   # shellcheck disable=SC2016 # The backticks are Traefik's.

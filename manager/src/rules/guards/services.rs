@@ -5,7 +5,7 @@ use crate::rules::defaults;
 use crate::store::State;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::spec::{OnPartition, UpdateConfig, UpdateOrder};
-use shoal_model::{ServiceMode, ServiceSpec, fence};
+use shoal_model::{Service, ServiceMode, ServiceSpec, fence};
 use std::collections::BTreeSet;
 
 /// Each warning is given once, when the service gets the setting. `siblings` names the services that are deployed
@@ -23,7 +23,64 @@ pub(crate) fn warnings(
     warnings.extend(filled_in_warning(state, spec, before));
     let is_new = |label: &&String| before.is_none_or(|old| !old.labels.contains_key(*label));
     warnings.extend(spec.labels.keys().filter(is_new).filter_map(|label| spelling::warning(label)));
+    if let Some(stored) = state.service_by_name(&spec.name).filter(|stored| !stored.pending_delete)
+    {
+        warnings.extend(lost_defaults_warning(state, stored, spec));
+        warnings.extend(lost_routes_warning(state, stored, spec));
+        warnings.extend(lost_variables_warning(&stored.spec, spec));
+    }
     warnings
+}
+
+/// Data or a port of the host ends the defaults of a route, which nobody expects of a new volume.
+fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let defaults = defaults::of_deployment(state, spec);
+    if !stored.has_route_defaults() || !defaults.is_routed(spec) || defaults.apply_to(spec) {
+        return None;
+    }
+    let gap = "its updates stop the old task first";
+    let stays = "a version that fails stays: if the old version can read what a new one writes, \
+                 use `--update-failure-action rollback`, or `deploy: {update_config: \
+                 {failure_action: rollback}}` in a stack file";
+    let loss = match (spec.update.stated_order(), spec.update.stated_failure_action()) {
+        (None, None) => format!("{gap}, and {stays}"),
+        (None, Some(_)) => gap.to_owned(),
+        (Some(_), None) => stays.to_owned(),
+        (Some(_), Some(_)) => return None,
+    };
+    Some(format!(
+        "`{}` now has a writable volume or bind, or a port of the host, so {loss}",
+        spec.name
+    ))
+}
+
+/// `docker stack deploy` drops `x-routes` without a word.
+fn lost_routes_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let route = state.routes_of(stored.id).next()?;
+    (spec.routes.is_empty() && !spec.has_traefik_labels()).then(|| {
+        format!(
+            "`{}` loses the route `{}`, and has none left. If that is not meant: Docker's client \
+             ignores `x-routes`, and needs the label `shoal.routes`",
+            spec.name, route.spec.key
+        )
+    })
+}
+
+/// `docker stack deploy` drops `x-secret-env` too.
+fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<String> {
+    let variables = |spec: &ServiceSpec| -> BTreeSet<String> {
+        let used = spec.task.container.secrets.iter().filter(|used| used.is_variable);
+        used.map(|used| format!("`{}`", used.target)).collect()
+    };
+    let lost = Vec::from_iter(&variables(before) - &variables(spec));
+    (!lost.is_empty()).then(|| {
+        format!(
+            "`{}` no longer gets {} from a secret. If that is not meant: Docker's client ignores \
+             `x-secret-env`, and needs the label `shoal.secret-env`",
+            spec.name,
+            lost.join(", ")
+        )
+    })
 }
 
 /// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a monitor window of 5 s. A
