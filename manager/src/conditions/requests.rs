@@ -8,7 +8,10 @@ use std::time::Duration;
 
 /// An alarm is itself raised only after a grace period.
 pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
-    let Some(alarm) = inputs.failing.services.get(&service.id) else {
+    let alarm = inputs.failing.services.get(&service.id);
+    // The alarm about a canary can be older than its abort.
+    let Some(alarm) = alarm.filter(|alarm| alarm.route.is_some() || service.canary().is_some())
+    else {
         // A new leader keeps the condition until it has seen for itself.
         let stored = inputs.state.condition(Kind::RouteFailing, Subject::Service(service.id));
         let stored = stored.filter(|_| !inputs.failing.are_complete)?;
