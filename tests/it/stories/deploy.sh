@@ -123,3 +123,9 @@ printf '*.txt\napp.env\n' >.dockerignore
 deploy --plan
 no_match dockerignore "$said"
 refused 'canary <PERCENT>' shoal deploy --promote-after 1m
+
+# A crash between two batches of an update is named, and not only the delay.
+shoal svc create --name worker --replicas 3 -e 'SLOT={{.Task.Slot}}' --stop-signal SIGKILL \
+    --update-parallelism 2 --update-monitor 100ms --update-delay 5m busybox sleep 1000
+shoal svc update -d --args 'sh -c "[ $SLOT != 1 ] && exec sleep 1000; sleep 2; exit 1"' worker
+soon has 'has crashed during the update' shoal svc explain worker
