@@ -76,5 +76,6 @@ fn conditions(world: &World) -> Vec<(ConditionKind, Severity)> {
     };
     let found = subjects(&state).flat_map(|subject| derive(&inputs, subject));
     let found = found.map(|finding| (finding.condition.kind, finding.condition.severity));
-    found.filter(|(kind, _)| kind.as_str().starts_with("route")).collect()
+    let of_labels = [ConditionKind::RouteClosed, ConditionKind::RoutesUnreviewed];
+    found.filter(|(kind, _)| of_labels.contains(kind)).collect()
 }
