@@ -197,6 +197,8 @@ fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> 
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
     let started = started.filter_map(|step| step.new).filter(|task| task.status.restarts == 0);
     let started = started.filter(|task| !task.status.has_flapped());
+    // A rollback keeps the tasks that the update had not reached. They are no batch that it has to wait for.
+    let started = started.filter(|task| task.spec_version >= inputs.service.spec_version);
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
     let last = started.chain(failed).map(|task| task.meta.updated_at).max()?;
     let passed = inputs.now.wall.since(last);
