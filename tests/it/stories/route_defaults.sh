@@ -59,6 +59,7 @@ END
   # Docker's client drops the keys that it does not know.
   echo secret | docker secret create password -
   echo 'services: {web: {image: busybox, deploy: {replicas: 0}, x-routes: ["keys.test:80"], x-secret-env: {PASSWORD: password}}}' >keys.yaml
+  echo 'secrets: {password: {external: true}}' >>keys.yaml
   shoal stack deploy --resolve-image never -c keys.yaml keys
   lacks 'not meant' shoal stack deploy --resolve-image never -c keys.yaml keys
   docker stack deploy --resolve-image never -c keys.yaml keys >said 2>&1
