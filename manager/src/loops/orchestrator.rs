@@ -1,7 +1,7 @@
 //! The loop that makes and replaces the tasks of services.
 //!
 //! It remembers which services need a decision, and for how long nodes have been down. The decision itself is
-//! [`plan_service`]. One loop decides everything about the tasks of a service, because two loops that both see an empty
+//! `plan_service`. One loop decides everything about the tasks of a service, because two loops that both see an empty
 //! place would fill it twice.
 
 use super::silence::Silence;

@@ -2,7 +2,7 @@
 //!
 //! A program that serves visitors is not checked at all. An idle one gets a connection without a request, which leaves no line
 //! in its log: a server that is alive closes it, and one that hangs does not. Only if that fails, or if the requests of
-//! visitors get no answer, a [probe](crate::probe) follows.
+//! visitors get no answer, a [probe] follows.
 
 use crate::exchange::is_local;
 use crate::probe::{self, Failure};
