@@ -3,7 +3,7 @@
 use crate::codec::Added;
 use crate::redacted::Redacted;
 use crate::route::{Host, RouteKey, RouteOptions};
-use crate::{ServiceId, TaskId};
+use crate::{NodeId, ServiceId, TaskId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -36,6 +36,18 @@ pub struct IngressState {
     pub certificates: BTreeMap<Host, SiteCertificate>,
     /// The key authorization for each token of an open HTTP-01 challenge (RFC 8555, section 8.3).
     pub challenges: BTreeMap<String, String>,
+    /// The other nodes that may be dead. The proxy checks whether its connections to their tasks lead anywhere.
+    #[serde(default, with = "Added::<9, 480>")]
+    pub silent_nodes: BTreeMap<NodeId, Silence>,
+}
+
+/// How much speaks for the death of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Silence {
+    /// Either this node or the managers don't hear it.
+    Suspected,
+    /// This node does not hear it, and the managers have taken all of its tasks out of rotation.
+    Down,
 }
 
 /// A route, with its names resolved.
@@ -77,6 +89,9 @@ pub struct Backend {
     pub version: u64,
     #[serde(default, with = "Added::<9, 340>")]
     pub moved_port: Option<MovedPort>,
+    /// The task's node. A daemon of 0.1.0 does not name it.
+    #[serde(default, with = "Added::<9, 481>")]
+    pub node_id: Option<NodeId>,
 }
 
 /// A release has changed the port of a route, and a task of the version before still listens at the old one.

@@ -148,6 +148,11 @@ fn root_a_task_is_stopped_only_when_its_requests_have_ended() {
 }
 
 #[test]
+fn root_an_upload_fails_soon_when_its_machine_dies_and_waits_for_a_slow_reader() {
+    with_cluster(1, 2, async |test| tell(test, "proxy_tasks", &[]).await);
+}
+
+#[test]
 fn root_a_locked_cluster_gets_new_keys_and_outlives_its_quorum() {
     story("keys");
 }

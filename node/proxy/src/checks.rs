@@ -179,6 +179,7 @@ mod tests {
             is_canary: false,
             version: 1,
             moved_port: None,
+            node_id: None,
         };
         let mut state = IngressState::default();
         state.routes.insert("shop.test".parse().unwrap(), route);

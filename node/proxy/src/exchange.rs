@@ -159,7 +159,10 @@ impl Exchange<'_> {
             let connecting = Link::connect(lease.task.socket(kind.port), kind);
             // Boxed, so that the future of every request is not as large as this rare one.
             match Box::pin(timeout(self.limits.connect, connecting)).await {
-                Ok(Ok(link)) => return Ok((lease, link, false)),
+                Ok(Ok(link)) => {
+                    lease.task.connected(&link, kind.port);
+                    return Ok((lease, link, false));
+                }
                 Ok(Err(error)) if is_local(&error) => {}
                 Ok(Err(_)) => lease.task.avoid(kind.port, AVOID_REFUSING),
                 Err(_) => lease.task.avoid(kind.port, AVOID_SILENT),
@@ -214,7 +217,7 @@ fn is_timeout(error: &hyper::Error) -> bool {
     cause.is_some_and(is_unreachable)
 }
 
-fn is_unreachable(error: &io::Error) -> bool {
+pub(crate) fn is_unreachable(error: &io::Error) -> bool {
     use ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
     matches!(error.kind(), TimedOut | HostUnreachable | NetworkUnreachable)
 }

@@ -12,6 +12,7 @@
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
 //! * `service` chooses a task. `exchange` sends it the request, and repeats a request where that is safe.
 //! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
+//! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
@@ -31,6 +32,7 @@
 mod access_log;
 mod activity;
 mod checks;
+mod dead_machines;
 mod exchange;
 mod forward_auth;
 pub mod headers;
@@ -98,6 +100,7 @@ pub struct Proxy {
     /// The tasks that states have removed, while they may have requests. The lock also keeps two calls of `apply` apart.
     removed: Arc<Mutex<Vec<Arc<task::Task>>>>,
     surveys: Arc<Mutex<survey::Surveys>>,
+    dead_machines: Arc<Mutex<dead_machines::Checks>>,
 }
 
 impl Proxy {
@@ -118,19 +121,27 @@ impl Proxy {
             certificates: Arc::default(),
             removed: Arc::default(),
             surveys: Arc::default(),
+            dead_machines: Arc::default(),
         }
     }
 
     /// Every request that begins after this call follows `state`.
+    ///
+    /// # Panics
+    /// Outside of a runtime.
     pub fn apply(&self, state: &IngressState) -> Applied {
         let mut all_removed = self.removed.lock();
         let mut problems = Vec::new();
         self.certificates.update(&state.certificates, &mut problems);
         let old = self.shared.table();
-        let (table, removed) = old.next(state, &mut problems);
+        let (table, mut removed) = old.next(state, &mut problems);
         let table = Arc::new(table);
         *self.shared.table.write() = Arc::clone(&table);
-        all_removed.extend(removed.into_iter().chain(old.retire(&table)));
+        removed.extend(old.retire(&table));
+        let mut dead_machines = self.dead_machines.lock();
+        dead_machines.remember(&removed);
+        dead_machines.follow(&state.silent_nodes, table.tasks(), &self.shared.limits);
+        all_removed.extend(removed);
         all_removed.retain(|task| task.is_awaited());
         Applied { problems }
     }

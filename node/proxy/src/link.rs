@@ -8,12 +8,13 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -67,6 +68,32 @@ struct Orders {
     /// Of the present request.
     written_bytes: AtomicUsize,
     closes_gently: AtomicBool,
+    /// Every further read and write fails.
+    is_cut: AtomicBool,
+    /// Who waits for the socket, and has to learn of a cut.
+    waiter: Mutex<Option<Waker>>,
+}
+
+/// Ends a connection from outside, whoever uses it by now. It does not keep the connection open.
+#[derive(Clone)]
+pub(crate) struct Cutter {
+    pub(crate) address: SocketAddr,
+    orders: Weak<Orders>,
+}
+
+impl Cutter {
+    pub(crate) fn is_open(&self) -> bool {
+        self.orders.upgrade().is_some_and(|orders| !orders.is_cut.load(Relaxed))
+    }
+
+    /// Has the connection fail as it does when the kernel gives up on the other machine.
+    pub(crate) fn cut(&self) {
+        let Some(orders) = self.orders.upgrade() else { return };
+        orders.is_cut.store(true, Relaxed);
+        orders.closes_gently.store(false, Relaxed);
+        let waiter = orders.waiter.lock().take();
+        waiter.into_iter().for_each(Waker::wake);
+    }
 }
 
 impl Link {
@@ -95,6 +122,11 @@ impl Link {
             (Sender::One(sender), Some(Box::pin(connection.with_upgrades())))
         };
         Ok(Self { kind, sender, driver, orders })
+    }
+
+    /// `address` is where the connection leads.
+    pub(crate) fn cutter(&self, address: SocketAddr) -> Cutter {
+        Cutter { address, orders: Arc::downgrade(&self.orders) }
     }
 
     /// For how long the other machine may acknowledge nothing. It holds while the request is small.
@@ -166,6 +198,19 @@ impl Wire {
         Ok(Pin::new(&mut self.stream))
     }
 
+    /// Fails if the connection is cut. Otherwise a later cut wakes the caller.
+    fn watch_for_cut(&self, context: &Context<'_>) -> io::Result<()> {
+        // The lock orders this against `Cutter::cut`, which sets the flag before it takes the waker.
+        let mut waiter = self.orders.waiter.lock();
+        if self.orders.is_cut.load(Relaxed) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        if waiter.as_ref().is_none_or(|waiter| !waiter.will_wake(context.waker())) {
+            *waiter = Some(context.waker().clone());
+        }
+        Ok(())
+    }
+
     fn wrote(&mut self, count: usize) -> io::Result<usize> {
         self.orders.written_bytes.fetch_add(count, Relaxed);
         self.stream().map(|_| count)
@@ -186,6 +231,7 @@ impl AsyncRead for Wire {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.watch_for_cut(context)?;
         self.get_mut().stream()?.poll_read(context, buffer)
     }
 }
@@ -197,6 +243,7 @@ impl AsyncWrite for Wire {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let wire = self.get_mut();
+        wire.watch_for_cut(context)?;
         let count = ready!(wire.stream()?.poll_write(context, bytes))?;
         Poll::Ready(wire.wrote(count))
     }
@@ -207,6 +254,7 @@ impl AsyncWrite for Wire {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let wire = self.get_mut();
+        wire.watch_for_cut(context)?;
         let count = ready!(wire.stream()?.poll_write_vectored(context, parts))?;
         Poll::Ready(wire.wrote(count))
     }

@@ -130,6 +130,7 @@ mod tests {
             is_canary: *id == 2,
             version: 1,
             moved_port: None,
+            node_id: None,
         };
         Backends { tasks: ids.iter().map(backend).collect(), canary_percent: 10 }
     }

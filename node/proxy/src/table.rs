@@ -214,15 +214,18 @@ impl Table {
         taken
     }
 
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = Arc<Task>> {
+        self.services.values().flat_map(|service| service.tasks())
+    }
+
     pub(crate) fn counters(&self, health: ProxyHealth) -> ProxyCounters {
-        let tasks = self.services.values().flat_map(|service| service.tasks());
         ProxyCounters {
             routes: self
                 .routes
                 .iter()
                 .map(|(key, route)| (key.clone(), route.counters.lock().clone()))
                 .collect(),
-            tasks: tasks.map(|task| (task.id, task.counters())).collect(),
+            tasks: self.tasks().map(|task| (task.id, task.counters())).collect(),
             health,
         }
     }

@@ -1,11 +1,11 @@
 //! One backend: its requests, its idle connections, and whether it can be reached.
 
-use crate::link::{Kind, Link};
+use crate::link::{Cutter, Kind, Link};
 use crate::meter::MeterSlot;
 use crate::vitals::Vitals;
 use parking_lot::Mutex;
-use shoal_model::TaskId;
 use shoal_model::ingress::{Backend, MovedPort, TaskCounters};
+use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,6 +22,7 @@ const IDLE_LINKS_MAX: usize = 1024;
 pub(crate) struct Task {
     pub(crate) id: TaskId,
     pub(crate) address: IpAddr,
+    pub(crate) node_id: Option<NodeId>,
     pub(crate) version: u64,
     pub(crate) moved_port: Mutex<Option<MovedPort>>,
     /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
@@ -35,6 +36,8 @@ pub(crate) struct Task {
     errors: AtomicU64,
     is_removed: AtomicBool,
     pool: Mutex<Pool>,
+    /// All connections that carry or have carried requests, and some that have ended.
+    connections: Mutex<Vec<Cutter>>,
 }
 
 #[derive(Default)]
@@ -53,6 +56,7 @@ impl Task {
         Arc::new(Self {
             id: backend.task_id,
             address: backend.addr,
+            node_id: backend.node_id,
             version: backend.version,
             moved_port: Mutex::new(backend.moved_port),
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -64,6 +68,7 @@ impl Task {
             errors: AtomicU64::new(0),
             is_removed: AtomicBool::new(false),
             pool: Mutex::default(),
+            connections: Mutex::default(),
         })
     }
 
@@ -71,6 +76,24 @@ impl Task {
     pub(crate) fn socket(&self, port: u16) -> SocketAddr {
         let moved = self.moved_port.lock().filter(|moved| moved.new == port);
         SocketAddr::new(self.address, moved.map_or(port, |moved| moved.old))
+    }
+
+    /// Notes a new connection to `port`, so that it can be cut if the task's machine dies.
+    pub(crate) fn connected(&self, link: &Link, port: u16) {
+        let cutter = link.cutter(self.socket(port));
+        let mut connections = self.connections.lock();
+        if connections.len() == connections.capacity() {
+            connections.retain(Cutter::is_open);
+            // With room for as many again, each connection pays for a bounded part of the next clean-up.
+            let open = connections.len();
+            connections.reserve(open);
+        }
+        connections.push(cutter);
+    }
+
+    /// The connections that are open now, also those of web sockets.
+    pub(crate) fn connections(&self) -> Vec<Cutter> {
+        self.connections.lock().iter().filter(|cutter| cutter.is_open()).cloned().collect()
     }
 
     pub(crate) fn active(&self) -> u64 {

@@ -1,11 +1,11 @@
 //! The state of a node's proxy: a pure function of the network state and the node's local knowledge.
 
 use crate::probe::Outlook;
-use shoal_model::ServiceId;
-use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute};
+use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, Silence};
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetRouted, NetState};
 use shoal_model::route::ProxySettings;
 use shoal_model::spec::OnPartition;
+use shoal_model::{NodeId, ServiceId};
 use std::collections::BTreeMap;
 
 pub(super) fn state(
@@ -41,7 +41,22 @@ pub(super) fn state(
             .extend(site.certificate.clone().map(|certificate| (site.host.clone(), certificate)));
         state.challenges.extend(site.challenge.clone());
     }
+    state.silent_nodes = silent_nodes(net, outlook);
     state
+}
+
+fn silent_nodes(net: &NetState, outlook: Outlook<'_>) -> BTreeMap<NodeId, Silence> {
+    let mut silent: BTreeMap<_, _> =
+        outlook.suspects.iter().map(|node_id| (*node_id, Silence::Down)).collect();
+    for endpoint in net.endpoints.values().filter(|endpoint| endpoint.node_id != outlook.node_id) {
+        let is_suspect = outlook.suspects.contains(&endpoint.node_id);
+        let is_heard_by_one_side =
+            if is_suspect { endpoint.in_rotation } else { endpoint.last_resort };
+        if is_heard_by_one_side {
+            silent.insert(endpoint.node_id, Silence::Suspected);
+        }
+    }
+    silent
 }
 
 /// The tasks that a virtual address would lead to, and the canaries whose nodes answer.
@@ -60,6 +75,7 @@ fn backends(
             is_canary: routed.canaries.contains(&task_id),
             version: member.version,
             moved_port: routed.moved_ports.get(&task_id).copied(),
+            node_id: Some(member.node_id),
         })
     };
     let rotation = outlook.rotation(on_partition, members.iter().copied());
@@ -76,7 +92,7 @@ mod tests {
     use shoal_model::netstate::{NetRecord, NetRoutes};
     use shoal_model::network::Endpoint;
     use shoal_model::route::{ForwardAuth, RouteOptions};
-    use shoal_model::{NetworkId, NodeId, TaskId};
+    use shoal_model::{NetworkId, TaskId};
     use std::collections::BTreeSet;
 
     const CANARY: u8 = 4;
@@ -132,6 +148,15 @@ mod tests {
             let tasks: Vec<_> = tasks.map(|task| (task.task_id.bits(), task.is_canary)).collect();
             assert_eq!(tasks, wanted, "{suspects:?}");
         }
+    }
+
+    #[test]
+    fn a_node_counts_as_down_only_if_the_managers_agree() {
+        let state =
+            state_of(&[routed(1, "shop"), task(1, true), task(2, false), task(3, false)], &[1, 2]);
+        let wanted =
+            [(NodeId::from_bits(1), Silence::Suspected), (NodeId::from_bits(2), Silence::Down)];
+        assert_eq!(state.silent_nodes, BTreeMap::from(wanted));
     }
 
     #[test]

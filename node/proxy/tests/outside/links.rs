@@ -3,6 +3,8 @@
 use crate::process::{backends, service};
 use crate::site::{SHORT, Site, Tasks, echo, get, request};
 use crate::wire::{WAIT_MAX, Wire, until};
+use shoal_model::NodeId;
+use shoal_model::ingress::Silence;
 use shoal_model::route::ForwardAuth;
 use socket2::{SockFilter, SockRef};
 use std::io::{ErrorKind, Read};
@@ -72,6 +74,31 @@ fn a_post_to_a_dead_machine_fails_soon() {
     });
     let mut client = site.connect();
     until("a connection is used again", || client.ask(request("POST", "/", "")).status() == 502);
+}
+
+/// Tells the proxy that the task at `port` runs on a node that is down.
+fn report_down(site: &mut Site, port: u16) {
+    site.state.silent_nodes.insert(NodeId::from_bits(port.into()), Silence::Down);
+    site.ready(port, &[]);
+}
+
+#[test]
+fn an_upload_fails_once_its_machine_is_dead_and_not_while_that_still_answers() {
+    let (listener, port) = listen();
+    let mut site = Site::new(port);
+    let mut client = site.connect();
+    client.send(request("POST", "/", "Content-Length: 1000000\r\n") + &"a".repeat(100_000));
+    let (stream, _task) = accept(&listener);
+    report_down(&mut site, port);
+    // These are the proxy's checks. Together they take longer than the time that one check has for an answer.
+    for _ in 0..6 {
+        drop(listener.accept().unwrap());
+    }
+    assert!(stream.take_error().unwrap().is_none(), "the upload was cut");
+    for socket in [SockRef::from(&listener), SockRef::from(&stream)] {
+        socket.attach_filter(&[SockFilter::new(6, 0, 0, 0)]).unwrap();
+    }
+    assert_eq!(client.message().unwrap().status(), 502);
 }
 
 #[test]

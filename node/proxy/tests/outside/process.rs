@@ -3,7 +3,7 @@
 use shoal_model::cluster::Redacted;
 use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, SiteCertificate};
 use shoal_model::route::RouteOptions;
-use shoal_model::{ServiceId, TaskId};
+use shoal_model::{NodeId, ServiceId, TaskId};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -81,7 +81,7 @@ pub(crate) fn service(port: u16) -> ServiceId {
     ServiceId::from_bits(u128::from(port))
 }
 
-/// Tasks at 127.0.0.N, for each of the numbers.
+/// Tasks at 127.0.0.N, for each of the numbers. Their node is named by the port too.
 pub(crate) fn backends(port: u16, numbers: &[u8]) -> Backends {
     let task = |number: &u8| Backend {
         task_id: TaskId::from_bits(u128::from(port) << 8 | u128::from(*number)),
@@ -89,6 +89,7 @@ pub(crate) fn backends(port: u16, numbers: &[u8]) -> Backends {
         is_canary: false,
         version: 1,
         moved_port: None,
+        node_id: Some(NodeId::from_bits(port.into())),
     };
     Backends { tasks: numbers.iter().map(task).collect(), canary_percent: 0 }
 }
