@@ -92,6 +92,9 @@ pub struct Backend {
     /// The task's node. A daemon of 0.1.0 does not name it.
     #[serde(default, with = "Added::<9, 481>")]
     pub node_id: Option<NodeId>,
+    /// The task runs on the proxy's own node.
+    #[serde(default, with = "Added::<9, 482>")]
+    pub is_local: bool,
 }
 
 /// A release has changed the port of a route, and a task of the version before still listens at the old one.

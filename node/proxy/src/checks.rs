@@ -180,6 +180,7 @@ mod tests {
             version: 1,
             moved_port: None,
             node_id: None,
+            is_local: false,
         };
         let mut state = IngressState::default();
         state.routes.insert("shop.test".parse().unwrap(), route);

@@ -2,6 +2,7 @@
 
 use crate::limits::Limits;
 use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
+use crate::locality::Outcome;
 use crate::login::{self, Binding, Login};
 use crate::meter::Origin;
 use crate::service::Target;
@@ -73,7 +74,9 @@ impl Exchange<'_> {
             if !self.is_http2 {
                 lease.task.vitals.asked(self.target.port);
             }
+            let sent_at = Instant::now();
             let sent = self.answer(&mut link, request, progress.as_deref()).await;
+            self.target.service.note(outcome(&lease.task, sent_at, sent.as_ref()));
             let mut error = match sent {
                 Some(Ok(response)) => {
                     lease.task.count(response.status().is_server_error());
@@ -201,6 +204,13 @@ impl Exchange<'_> {
             }
         }
     }
+}
+
+fn outcome(task: &Task, sent_at: Instant, sent: Option<&Sent>) -> Outcome {
+    let status = sent.and_then(|sent| sent.as_ref().ok()).map(Response::status);
+    let has_failed = status
+        .is_none_or(|status| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS);
+    Outcome { is_local: task.is_local, time: sent_at.elapsed(), has_failed }
 }
 
 fn copy(request: &Request<Upload>) -> Request<Upload> {

@@ -10,7 +10,8 @@
 //!   guards.
 //! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
-//! * `service` chooses a task. `exchange` sends it the request, and repeats a request where that is safe.
+//! * `service` chooses a task, and `locality` says when one on this node is preferred.
+//! * `exchange` sends the task the request, and repeats a request where that is safe.
 //! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
 //! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
@@ -39,6 +40,7 @@ pub mod headers;
 mod limits;
 mod link;
 mod listener;
+mod locality;
 mod login;
 mod meter;
 mod password;

@@ -1,5 +1,6 @@
 //! The tasks of one service, and the choice among them.
 
+use crate::locality::{Locality, Outcome};
 use crate::meter::KnownPaths;
 use crate::task::{Lease, Task};
 use parking_lot::Mutex;
@@ -13,12 +14,16 @@ use tokio::sync::watch;
 /// A service that has had no request for this long is quiet, and its updates wait for none.
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 
+/// The place of [`Members::local`] among the turns, after the two groups.
+const LOCAL: usize = 2;
+
 /// Lives for as long as the service is in the state, so a request that is held sees new tasks.
 #[derive(Default)]
 pub(crate) struct Service {
     members: watch::Sender<Members>,
     requests: AtomicUsize,
-    turns: [AtomicUsize; 2],
+    turns: [AtomicUsize; 3],
+    locality: Mutex<Locality>,
     pub(crate) known_paths: KnownPaths,
     visited_at: Mutex<Option<Instant>>,
 }
@@ -34,6 +39,16 @@ struct Members {
     source: Backends,
     /// The usual tasks, and the canaries.
     groups: [Vec<Arc<Task>>; 2],
+    /// The tasks on this node, if they may be preferred to others.
+    local: Vec<Arc<Task>>,
+}
+
+/// Nothing is preferred during a release, because each version is judged by the requests that it gets.
+fn preferable([usual, canaries]: &[Vec<Arc<Task>>; 2]) -> Vec<Arc<Task>> {
+    let is_one_version =
+        canaries.is_empty() && usual.windows(2).all(|pair| pair[0].version == pair[1].version);
+    let has_choice = is_one_version && usual.iter().any(|task| !task.is_local);
+    usual.iter().filter(|task| has_choice && task.is_local).cloned().collect()
 }
 
 /// Spreads the canary's share evenly over every hundred requests.
@@ -60,7 +75,9 @@ impl Service {
             *task.moved_port.lock() = backend.moved_port;
             groups[usize::from(backend.is_canary)].push(task);
         }
-        self.members.send_replace(Members { source: backends.clone(), groups });
+        let local = preferable(&groups);
+        *self.locality.lock() = Locality::default();
+        self.members.send_replace(Members { source: backends.clone(), groups, local });
         old.into_values().inspect(|task| task.remove()).collect()
     }
 
@@ -73,6 +90,11 @@ impl Service {
         *self.visited_at.lock() = Some(Instant::now());
     }
 
+    /// Notes how a request to one of the tasks has ended.
+    pub(crate) fn note(&self, outcome: Outcome) {
+        self.locality.lock().note(outcome);
+    }
+
     pub(crate) fn is_visited(&self) -> bool {
         self.visited_at.lock().is_some_and(|at| at.elapsed() < QUIET_AFTER)
     }
@@ -82,8 +104,8 @@ impl Service {
         drop(self.members.subscribe().changed().await);
     }
 
-    /// Chooses the task of the `sticky` token, or else the less busy of the next two in turn. Tasks that were `tried`
-    /// are left out, and those that could not be reached at `port` lately come last.
+    /// Chooses the task of the `sticky` token, or else the less busy of the next two in turn, which may be those on
+    /// this node. Tasks that were `tried` are left out, and those that could not be reached at `port` lately come last.
     pub(crate) fn choose(
         &self,
         port: u16,
@@ -104,14 +126,17 @@ impl Service {
         let first =
             is_for_canary(self.requests.fetch_add(1, Relaxed), members.source.canary_percent);
         let in_group = |group: usize| {
-            let tasks = &members.groups[group];
+            let tasks = members.groups.get(group).unwrap_or(&members.local);
             let (before, after) =
                 tasks.split_at(self.turns[group].fetch_add(1, Relaxed).checked_rem(tasks.len())?);
             let usable =
                 after.iter().chain(before).filter(is_new).filter(|task| !task.is_avoided(port));
             usable.take(2).min_by_key(|task| task.active())
         };
-        let chosen = in_group(usize::from(first)).or_else(|| in_group(usize::from(!first)));
+        let prefers_local =
+            !members.local.is_empty() && self.locality.lock().prefers_local(Instant::now());
+        let order = [LOCAL, usize::from(first), usize::from(!first)];
+        let chosen = order.into_iter().skip(usize::from(!prefers_local)).find_map(in_group);
         chosen.or_else(|| all().next()).map(Task::lease)
     }
 }
@@ -122,7 +147,7 @@ mod tests {
     use shoal_model::TaskId;
     use shoal_model::ingress::Backend;
 
-    /// Task 2 is the canary.
+    /// Task 2 is the canary, and task 3 runs on this node.
     fn backends(ids: &[u128]) -> Backends {
         let backend = |id: &u128| Backend {
             task_id: TaskId::from_bits(*id),
@@ -131,6 +156,7 @@ mod tests {
             version: 1,
             moved_port: None,
             node_id: None,
+            is_local: *id == 3,
         };
         Backends { tasks: ids.iter().map(backend).collect(), canary_percent: 10 }
     }
@@ -157,6 +183,20 @@ mod tests {
         assert_eq!(shares(&service, sticky), [100, 0, 0]);
         assert_eq!(service.choose(80, None, &tasks[..2]).unwrap().task.id, tasks[2].id);
         assert!(service.choose(80, None, &tasks).is_none());
+    }
+
+    #[test]
+    fn a_task_on_this_node_is_preferred_only_among_tasks_of_one_version() {
+        let preferable = |backends: &Backends| {
+            let service = Service::default();
+            service.update(backends);
+            service.members.borrow().local.len()
+        };
+        let mut updating = backends(&[0, 3]);
+        assert_eq!(preferable(&updating), 1);
+        updating.tasks[0].version = 2;
+        assert_eq!(preferable(&updating), 0);
+        assert_eq!(preferable(&backends(&[0, 2, 3])), 0);
     }
 
     #[test]

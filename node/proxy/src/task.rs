@@ -23,6 +23,7 @@ pub(crate) struct Task {
     pub(crate) id: TaskId,
     pub(crate) address: IpAddr,
     pub(crate) node_id: Option<NodeId>,
+    pub(crate) is_local: bool,
     pub(crate) version: u64,
     pub(crate) moved_port: Mutex<Option<MovedPort>>,
     /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
@@ -57,6 +58,7 @@ impl Task {
             id: backend.task_id,
             address: backend.addr,
             node_id: backend.node_id,
+            is_local: backend.is_local,
             version: backend.version,
             moved_port: Mutex::new(backend.moved_port),
             token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),

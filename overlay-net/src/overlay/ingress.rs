@@ -76,6 +76,7 @@ fn backends(
             version: member.version,
             moved_port: routed.moved_ports.get(&task_id).copied(),
             node_id: Some(member.node_id),
+            is_local: member.node_id == outlook.node_id,
         })
     };
     let rotation = outlook.rotation(on_partition, members.iter().copied());

@@ -90,6 +90,7 @@ pub(crate) fn backends(port: u16, numbers: &[u8]) -> Backends {
         version: 1,
         moved_port: None,
         node_id: Some(NodeId::from_bits(port.into())),
+        is_local: false,
     };
     Backends { tasks: numbers.iter().map(task).collect(), canary_percent: 0 }
 }

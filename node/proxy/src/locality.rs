@@ -1,0 +1,158 @@
+//! Decides how many requests prefer a task on the proxy's own node. It reads no clock: callers pass the time in.
+//!
+//! A request to another node costs both machines its encryption. But the tasks here must not be overloaded to save that, and a proxy
+//! does not see what other proxies send them. It does see the result, because a task with more load answers later. So the share
+//! of the tasks here grows while they answer clearly sooner than the others, and shrinks as soon as they answer later or fail more.
+
+use std::time::{Duration, Instant};
+
+/// The share is reviewed after each such time.
+const WINDOW: Duration = Duration::from_millis(250);
+/// With fewer answers in a window, the encryption costs less than a hundredth of a core, and an even spread is worth more.
+const ANSWERS_MIN: u64 = 50;
+/// The share is a number of requests in so many.
+const WHOLE: u32 = 16;
+/// The rest is spread over all tasks, so that the comparison goes on.
+const SHARE_MAX: u32 = 14;
+const SHARE_STEP: u32 = 2;
+/// So many requests may prefer the tasks here before one of them answers again. That bounds what a task that hangs can attract.
+const UNANSWERED_MAX: u32 = 16;
+/// A longer time counts as this, so that one long poll does not decide.
+const TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The preference of one service.
+#[derive(Default)]
+pub(crate) struct Locality {
+    /// From 0 to [`SHARE_MAX`].
+    share: u32,
+    turn: u32,
+    unanswered: u32,
+    window_start: Option<Instant>,
+    local: Answers,
+    remote: Answers,
+}
+
+/// How one request has ended.
+#[derive(Clone, Copy)]
+pub(crate) struct Outcome {
+    pub(crate) is_local: bool,
+    /// Until the head of the response.
+    pub(crate) time: Duration,
+    pub(crate) has_failed: bool,
+}
+
+#[derive(Default, Clone, Copy)]
+struct Answers {
+    count: u64,
+    failures: u64,
+    time_us: u64,
+}
+
+impl Answers {
+    fn mean_us(self) -> Option<u64> {
+        self.time_us.checked_div(self.count)
+    }
+}
+
+impl Locality {
+    /// Whether the next request goes to a task on this node.
+    pub(crate) fn prefers_local(&mut self, now: Instant) -> bool {
+        let age = now.saturating_duration_since(*self.window_start.get_or_insert(now));
+        if age >= WINDOW {
+            let (local, remote) =
+                (std::mem::take(&mut self.local), std::mem::take(&mut self.remote));
+            let has_paused = age >= 2 * WINDOW;
+            self.share = if has_paused { 0 } else { next_share(self.share, local, remote) };
+            self.window_start = Some(now);
+        }
+        // This spreads the preferring requests evenly among the others.
+        self.turn = (self.turn + self.share) % WHOLE;
+        let prefers = self.turn < self.share && self.unanswered < UNANSWERED_MAX;
+        self.unanswered += u32::from(prefers);
+        prefers
+    }
+
+    pub(crate) fn note(&mut self, outcome: Outcome) {
+        if outcome.is_local {
+            self.unanswered = 0;
+        }
+        let answers = if outcome.is_local { &mut self.local } else { &mut self.remote };
+        answers.count += 1;
+        answers.failures += u64::from(outcome.has_failed);
+        answers.time_us += outcome.time.min(TIME_MAX).as_micros() as u64;
+    }
+}
+
+fn next_share(share: u32, local: Answers, remote: Answers) -> u32 {
+    let Some((local_us, remote_us)) = local.mean_us().zip(remote.mean_us()) else { return 0 };
+    // A task that fails is often quick about it.
+    let fails_more = local.failures * remote.count > remote.failures * local.count;
+    if local.count + remote.count < ANSWERS_MIN || fails_more {
+        0
+    } else if local_us >= remote_us {
+        share / 2
+    } else if local_us * 5 < remote_us * 4 {
+        (share + SHARE_STEP).min(SHARE_MAX)
+    } else {
+        share.saturating_sub(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends `rate` requests a second for ten seconds to one task here and two elsewhere, which answer after 500 µs.
+    /// `local` gets the percentage of the last hundred requests that came here, and says how the next one ends, if it does.
+    /// Returns that percentage for the second half.
+    fn local_percent(rate: u32, local: impl Fn(u32) -> Option<(u64, bool)>) -> u32 {
+        let (mut locality, start) = (Locality::default(), Instant::now());
+        let mut places = Vec::new();
+        let mut turns = (0..3).cycle();
+        for request in 0..10 * rate {
+            let now = start + Duration::from_secs(1) * request / rate;
+            let is_local = locality.prefers_local(now) || turns.next() == Some(0);
+            let load = places.iter().rev().take(100).sum();
+            places.push(u32::from(is_local));
+            let end = if is_local { local(load) } else { Some((500, false)) };
+            if let Some((time_us, has_failed)) = end {
+                locality.note(Outcome {
+                    is_local,
+                    time: Duration::from_micros(time_us),
+                    has_failed,
+                });
+            }
+        }
+        places[places.len() / 2..].iter().sum::<u32>() * 100 / (5 * rate)
+    }
+
+    #[test]
+    fn a_task_here_gets_most_requests_while_it_is_clearly_quicker() {
+        assert_eq!(local_percent(2000, |_| Some((200, false))), 91);
+    }
+
+    #[test]
+    fn requests_are_spread_evenly_if_there_is_little_to_gain_or_something_to_lose() {
+        let even = 32..=34;
+        assert!(even.contains(&local_percent(100, |_| Some((200, false)))), "little traffic");
+        assert!(even.contains(&local_percent(2000, |_| Some((450, false)))), "hardly quicker");
+        assert!(even.contains(&local_percent(2000, |_| Some((200, true)))), "quick to fail");
+        assert!(even.contains(&local_percent(2000, |_| None)), "hangs");
+    }
+
+    #[test]
+    fn the_share_stops_growing_where_the_task_begins_to_slow_down() {
+        let percent = local_percent(2000, |load| Some((if load > 60 { 900 } else { 200 }, false)));
+        assert!((45..=62).contains(&percent), "{percent}");
+    }
+
+    #[test]
+    fn a_task_that_begins_to_hang_attracts_only_a_few_requests() {
+        let (mut locality, now) =
+            (Locality { share: SHARE_MAX, ..Locality::default() }, Instant::now());
+        assert_eq!(
+            (0..1000).filter(|_| locality.prefers_local(now)).count(),
+            UNANSWERED_MAX as usize
+        );
+    }
+}
