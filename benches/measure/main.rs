@@ -9,7 +9,7 @@
 //! cargo xtask bench run [TIMES]         single containers, and memory at rest
 //! cargo xtask bench images [small] [TIMES]  commit, save, load, push and pull of 250 MB; needs docker-registry and skopeo
 //! cargo xtask bench dockerfile [TIMES]  a build of ten steps: cold, cached, and with one file changed
-//! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, tables, or all of it;
+//! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, routes, tables, or all;
 //!                                       needs iperf3, ethtool, wireguard-go, wireguard-tools, conntrack, nginx, wrk and curl
 //! cargo xtask bench spread [shoal|swarm] [MB]  an image from a registry to eight hosts, behind links of 100 Mbit/s
 //! cargo xtask bench stack [TIMES]       10 services with 30 replicas from a Compose file; beside Swarm if dockerd is installed

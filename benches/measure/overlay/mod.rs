@@ -4,6 +4,7 @@ mod place;
 mod polite;
 mod requests;
 mod rolling;
+mod routes;
 mod streams;
 mod tables;
 mod traffic;
@@ -27,7 +28,7 @@ const NETWORK: &str = "backend";
 const IDLE: &str = "idle";
 /// A host outside of the cluster has this number in its address.
 const CLIENT_NUMBER: u8 = 200;
-const PARTS: [&str; 4] = ["traffic", "rolling", "requests", "tables"];
+const PARTS: [&str; 5] = ["traffic", "rolling", "requests", "routes", "tables"];
 
 /// Measures one part, or all.
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
@@ -50,6 +51,7 @@ async fn parts(hosts: &mut Hosts, part: Option<&str>, times: Option<usize>) -> R
             "traffic" => traffic::measure(hosts, times).await?,
             "rolling" => rolling::measure(hosts, times).await?,
             "requests" => requests::measure(hosts, times).await?,
+            "routes" => routes::measure(hosts, times).await?,
             _ => tables::measure(hosts, times).await?,
         }
     }

@@ -14,7 +14,7 @@ use tokio::process::Child;
 
 const SERVICE: &str = "site";
 /// The server's listening port.
-const PORT: u16 = 8080;
+pub(super) const PORT: u16 = 8080;
 /// Published on every node.
 const MESH_PORT: u16 = 8081;
 /// Published on the task's own node.
@@ -25,13 +25,17 @@ const HABITS: [(&str, &[&str]); 2] =
     [("keep-alive", &[]), ("a connection per request", &["-H", "connection: close"])];
 
 /// nginx in some network.
-struct Server {
+pub(super) struct Server {
     _process: Child,
     _dir: TempDir,
 }
 
 impl Server {
     async fn start(place: &Place) -> Result<Self> {
+        Self::answering(place, 200).await
+    }
+
+    pub(super) async fn answering(place: &Place, status: u16) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let path = dir.path().display();
         let text = format!(
@@ -39,7 +43,7 @@ impl Server {
              events {{ worker_connections 1024; }}
              http {{ access_log off; keepalive_requests 100000000; client_body_temp_path {path}/body;
                proxy_temp_path {path}/proxy; fastcgi_temp_path {path}/f; uwsgi_temp_path {path}/u; scgi_temp_path {path}/s;
-               server {{ listen {PORT}; location / {{ return 200 'ok'; }} }} }}"
+               server {{ listen {PORT}; location / {{ return {status} 'ok'; }} }} }}"
         );
         let file = dir.path().join("nginx.conf");
         std::fs::write(&file, text)?;
@@ -219,12 +223,12 @@ async fn wait_for_answer(from: &Place, url: &str) -> Result<()> {
     until(&format!("{url} answers"), async || Ok(from.run(&words).await.ok().map(drop))).await
 }
 
-async fn wrk(from: &Place, url: &str, options: &[&str], time: &str) -> Result<String> {
+pub(super) async fn wrk(from: &Place, url: &str, options: &[&str], time: &str) -> Result<String> {
     let argv = ["wrk", "-t", "1", "-c", CONNECTIONS, "-d", time, "--latency"];
     from.run(&[&argv[..], options, &[url]].concat()).await
 }
 
 /// A figure in the output of `wrk`.
-fn after<'a>(said: &'a str, word: &str) -> &'a str {
+pub(super) fn after<'a>(said: &'a str, word: &str) -> &'a str {
     said.lines().find_map(|line| line.trim().strip_prefix(word)).map_or("?", str::trim)
 }
