@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 /// Decodes what needs no escape, and resolves `.` and `..`, as RFC 3986 does. Reserved characters keep their escapes,
-/// because applications tell `%2F` from `/`.
+/// because applications tell `%2F` from `/`. What a path may not have is escaped, because strict servers refuse it.
 ///
 /// There is no such form of a path with a broken escape, a zero byte, or a `..` that only some backends would see.
 pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.starts_with('/') {
         return None;
     }
-    if !path.contains(['%', '\\']) && !path.contains("/.") {
+    if !path.bytes().any(|byte| byte == b'%' || needs_escape(byte)) && !path.contains("/.") {
         return Some(Cow::Borrowed(path));
     }
     let decoded = decode(path, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))?;
@@ -22,13 +22,28 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
         }
         if !matches!(segment, "." | "..") {
             normal.push('/');
-            normal.push_str(segment);
+            for byte in segment.bytes() {
+                match needs_escape(byte) {
+                    true => normal.extend(escape_byte(byte)),
+                    false => normal.push(char::from(byte)),
+                }
+            }
         } else if segments.peek().is_none() {
             normal.push('/');
         }
     }
     let hides_dots = loosely(&normal).split('/').any(|segment| matches!(segment, "." | ".."));
     (!hides_dots).then_some(Cow::Owned(normal))
+}
+
+fn needs_escape(byte: u8) -> bool {
+    matches!(byte, b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | 0x80..)
+}
+
+/// `%` and the two digits of `byte`.
+pub(crate) fn escape_byte(byte: u8) -> [char; 3] {
+    let digit = |value: u8| char::from(b"0123456789ABCDEF"[usize::from(value)]);
+    ['%', digit(byte >> 4), digit(byte & 15)]
 }
 
 /// What the most lenient backend makes of a normal path: it decodes every escape, takes `\` for `/`, drops parameters
@@ -106,6 +121,7 @@ mod tests {
             ("/.well-known/x", Some("/.well-known/x")),
             ("/%61dmin", Some("/admin")),
             ("/group%2Fproject/%C3%A4%25", Some("/group%2Fproject/%C3%A4%25")),
+            ("/ä/{a|b}[c]\\", Some("/%C3%A4/%7Ba%7Cb%7D[c]%5C")),
             ("/public/../admin", Some("/admin")),
             ("/public/%2e%2E/admin", Some("/admin")),
             ("/../../a/./b/..", Some("/a/")),
