@@ -2,7 +2,8 @@
 //!
 //! It prints its ports for HTTP and HTTPS on loopback. It then reads states from its input, each after its length, and
 //! prints `served` when one is in force. It ends with its input. `timeout-ms=N` sets the limits on silence,
-//! `unacknowledged-ms=N` that for a dead machine, and `places=N` those on connections and requests.
+//! `unacknowledged-ms=N` that for a dead machine, `continuation-ms=N` that for `100 Continue`, and `places=N` those
+//! on connections and requests.
 
 use anyhow::{Result, bail};
 use shoal_proxy::{Limits, Proxy, Scheme};
@@ -22,13 +23,16 @@ fn limits() -> Result<Limits> {
                 (limits.handshake, limits.idle, limits.client_silence) = (time, time, time);
                 (limits.answer, limits.stream_silence, limits.hold) = (time, time, time);
             }
+            Some(("continuation-ms", number)) => {
+                limits.continuation = Duration::from_millis(number.parse()?);
+            }
             Some(("unacknowledged-ms", number)) => {
                 limits.unacknowledged = Duration::from_millis(number.parse()?);
             }
             Some(("places", number)) => {
                 (limits.connections, limits.requests) = (number.parse()?, number.parse()?);
             }
-            _ => bail!("`{word}` is not `timeout-ms=N`, `unacknowledged-ms=N` or `places=N`"),
+            _ => bail!("`{word}` is none of the settings that the head of serve.rs names"),
         }
     }
     Ok(limits)

@@ -2,7 +2,7 @@
 
 use crate::limits::Limits;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,12 +18,43 @@ pub(crate) struct Activity {
     /// The open requests that wait for a backend, and not for the client.
     waiting: AtomicU64,
     cancelled: AtomicU64,
+    /// The body of the latest request has not been read to its end. Only HTTP/1 sets it.
+    has_unread_body: AtomicBool,
+    /// The connection has left HTTP for another protocol.
+    is_tunnel: AtomicBool,
 }
 
 impl Activity {
     pub(crate) fn new() -> Arc<Self> {
         let [moved_ms, begun, open, waiting, cancelled] = <[AtomicU64; 5]>::default();
-        Arc::new(Self { accepted: Instant::now(), moved_ms, begun, open, waiting, cancelled })
+        Arc::new(Self {
+            accepted: Instant::now(),
+            moved_ms,
+            begun,
+            open,
+            waiting,
+            cancelled,
+            has_unread_body: AtomicBool::new(false),
+            is_tunnel: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn set_unread_body(&self, has_unread_body: bool) {
+        self.has_unread_body.store(has_unread_body, Relaxed);
+    }
+
+    pub(crate) fn has_unread_body(&self) -> bool {
+        self.has_unread_body.load(Relaxed)
+    }
+
+    pub(crate) fn become_tunnel(&self) {
+        self.is_tunnel.store(true, Relaxed);
+    }
+
+    /// The number of requests so far, if the next bytes of HTTP/1 can only belong to the head of another.
+    pub(crate) fn awaits_head(&self) -> Option<u64> {
+        let is_between = self.is_idle() && !self.has_unread_body() && !self.is_tunnel.load(Relaxed);
+        is_between.then(|| self.begun.load(Relaxed))
     }
 
     pub(crate) fn moved(&self) {

@@ -218,6 +218,8 @@ fn copy(request: &Request<Upload>) -> Request<Upload> {
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
+    // They have the case of the headers' names.
+    *copy.extensions_mut() = request.extensions().clone();
     copy
 }
 

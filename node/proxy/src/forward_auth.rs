@@ -11,7 +11,7 @@ use crate::table::Authority;
 use crate::task::Lease;
 use crate::upload::Upload;
 use hyper::body::{Body, Incoming};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 use std::pin::Pin;
@@ -21,10 +21,12 @@ use std::time::Duration;
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// `None` admits the request, which then has the authority's headers. Otherwise the response is the client's.
+/// `cookies` gets those that the authority sets while it admits.
 pub(crate) async fn ask(
     authority: &Authority,
     present_target: &(dyn Fn() -> Option<Target> + Sync),
     head: &mut Parts,
+    cookies: &mut Vec<HeaderValue>,
     limits: &Limits,
 ) -> Result<Option<Response<Content>>, StatusCode> {
     let is_copied = |name: &header::HeaderName| {
@@ -43,6 +45,7 @@ pub(crate) async fn ask(
         name.as_str().get(..11).is_some_and(|start| is_alias(start, "x-original-"))
     });
     headers.remove(header::CONTENT_LENGTH);
+    headers.remove(header::EXPECT);
     // An authority has rules by host. Another spelling, or a port that the client made up, must not miss them.
     let host = head.headers.get(header::HOST).and_then(|host| host_name(host.to_str().ok()?));
     headers.insert(headers::HOST, text(host.ok_or(StatusCode::BAD_REQUEST)?.into_owned()));
@@ -72,8 +75,21 @@ pub(crate) async fn ask(
             head.headers.append(name, value.clone());
         }
     }
+    cookies.extend(answer.headers().get_all(header::SET_COOKIE).iter().cloned());
     drain(answer.into_body(), lease).await;
     Ok(None)
+}
+
+/// Adds the authority's cookies to a response. The task's come last, so that its logout wins over a renewal.
+pub(crate) fn pass_cookies(mut cookies: Vec<HeaderValue>, headers: &mut HeaderMap) {
+    if cookies.is_empty() {
+        return;
+    }
+    cookies.extend(headers.get_all(header::SET_COOKIE).iter().cloned());
+    headers.remove(header::SET_COOKIE);
+    for cookie in cookies {
+        headers.append(header::SET_COOKIE, cookie);
+    }
 }
 
 /// Reads a short body to its end, since only then the connection can carry the next question.

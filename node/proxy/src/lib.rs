@@ -10,6 +10,8 @@
 //!   guards.
 //! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
+//! * `http1_stream` stands between a client of HTTP/1 and hyper. It has [`request_line`] escape what hyper would
+//!   refuse in a target, and reads the rest of a refused upload before it closes.
 //! * `service` chooses a task, and `locality` says when one on this node is preferred.
 //! * `exchange` sends the task the request, and repeats a request where that is safe.
 //! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
@@ -37,6 +39,7 @@ mod dead_machines;
 mod exchange;
 mod forward_auth;
 pub mod headers;
+mod http1_stream;
 mod limits;
 mod link;
 mod listener;
@@ -50,6 +53,7 @@ mod probe;
 mod redirect;
 mod reply;
 mod request;
+pub mod request_line;
 pub mod router;
 mod service;
 mod shared;

@@ -23,6 +23,8 @@ pub struct Limits {
     pub client_silence: Duration,
     /// For how long a backend may be silent before it answers.
     pub answer: Duration,
+    /// For how long a body waits for the backend's `100 Continue`, which some never send.
+    pub continuation: Duration,
     /// For how long a response that has begun, or a web socket, may be silent.
     pub stream_silence: Duration,
     /// For each attempt to reach a backend.
@@ -43,6 +45,7 @@ impl Default for Limits {
             idle: Duration::from_secs(75),
             client_silence: Duration::from_secs(60),
             answer: Duration::from_secs(300),
+            continuation: Duration::from_millis(250),
             stream_silence: Duration::from_secs(3600),
             connect: Duration::from_secs(2),
             unacknowledged: Duration::from_secs(15),

@@ -22,6 +22,8 @@ use tokio::net::TcpStream;
 
 /// The most that is buffered for one direction of one request, and so the longest head.
 pub(crate) const BUFFER_BYTES: usize = 64 * 1024;
+/// How many headers a request or a response of HTTP/1 may have.
+pub(crate) const HEADERS_MAX: usize = 500;
 /// So much of a request fits into the buffer of the task's kernel. More may wait for a healthy task that reads slowly,
 /// and `TCP_USER_TIMEOUT` would count that wait too.
 const UNREAD_BYTES_MAX: usize = 32 * 1024;
@@ -105,7 +107,12 @@ impl Link {
         let probes = probes.with_interval(Duration::from_secs(2)).with_retries(7);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
         let orders = Arc::new(Orders::default());
-        let wire = TokioIo::new(Wire { stream, orders: Arc::clone(&orders), ack_timeout_ms: 0 });
+        let wire = TokioIo::new(Wire {
+            stream,
+            orders: Arc::clone(&orders),
+            ack_timeout_ms: 0,
+            is_http2: kind.is_http2,
+        });
         let (sender, driver): (_, Option<Driver>) = if kind.is_http2 {
             let mut builder = http2::Builder::new(Spawner);
             builder
@@ -117,7 +124,12 @@ impl Link {
             (Sender::Two(sender), None)
         } else {
             let mut builder = http1::Builder::new();
-            builder.max_buf_size(BUFFER_BYTES);
+            builder.max_buf_size(BUFFER_BYTES).max_headers(HEADERS_MAX);
+            // Some programs mind the case of a name. One that came without a case gets the usual one.
+            builder.preserve_header_case(true).title_case_headers(true);
+            // The client gets these in their proper form (RFC 9112, section 5).
+            builder.allow_obsolete_multiline_headers_in_responses(true);
+            builder.allow_spaces_after_header_name_in_responses(true);
             let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
             (Sender::One(sender), Some(Box::pin(connection.with_upgrades())))
         };
@@ -185,6 +197,7 @@ struct Wire {
     stream: TcpStream,
     orders: Arc<Orders>,
     ack_timeout_ms: u64,
+    is_http2: bool,
 }
 
 impl Wire {
@@ -211,9 +224,20 @@ impl Wire {
         Ok(())
     }
 
-    fn wrote(&mut self, count: usize) -> io::Result<usize> {
+    /// A task that refuses an upload may answer and close at once. hyper would give up at the failed write, and lose the
+    /// answer. So such a write never ends, and the reading side finds the answer, or the end of the connection.
+    fn wrote(&mut self, result: io::Result<usize>) -> Poll<io::Result<usize>> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        let is_closed = result
+            .as_ref()
+            .is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
+        // A tunnel closes gently, and it ends only when both directions have.
+        if is_closed && !self.is_http2 && !self.orders.closes_gently.load(Relaxed) {
+            return Poll::Pending;
+        }
+        let count = result?;
         self.orders.written_bytes.fetch_add(count, Relaxed);
-        self.stream().map(|_| count)
+        Poll::Ready(self.stream().map(|_| count))
     }
 }
 
@@ -244,8 +268,8 @@ impl AsyncWrite for Wire {
     ) -> Poll<io::Result<usize>> {
         let wire = self.get_mut();
         wire.watch_for_cut(context)?;
-        let count = ready!(wire.stream()?.poll_write(context, bytes))?;
-        Poll::Ready(wire.wrote(count))
+        let result = ready!(wire.stream()?.poll_write(context, bytes));
+        wire.wrote(result)
     }
 
     fn poll_write_vectored(
@@ -255,8 +279,8 @@ impl AsyncWrite for Wire {
     ) -> Poll<io::Result<usize>> {
         let wire = self.get_mut();
         wire.watch_for_cut(context)?;
-        let count = ready!(wire.stream()?.poll_write_vectored(context, parts))?;
-        Poll::Ready(wire.wrote(count))
+        let result = ready!(wire.stream()?.poll_write_vectored(context, parts));
+        wire.wrote(result)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -2,13 +2,15 @@
 
 use crate::activity::Activity;
 use crate::headers::{Peer, is_in};
+use crate::http1_stream::Http1Stream;
 use crate::limits::Place;
-use crate::link::{BUFFER_BYTES, Spawner};
+use crate::link::{BUFFER_BYTES, HEADERS_MAX, Spawner};
 use crate::login::Login;
 use crate::reply::Ticket;
 use crate::shared::{Connection, Shared};
 use crate::{preamble, request};
-use hyper::body::Incoming;
+use hyper::Version;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use socket2::SockRef;
@@ -158,9 +160,13 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         if connection.activity.is_abusive() {
             return Box::pin(std::future::ready(Err(Abusive)));
         }
+        if request.version() != Version::HTTP_2 {
+            connection.activity.set_unread_body(!request.body().is_end_stream());
+        }
         // It is taken before any work, since even a redirect holds memory until the client has read it.
         let place = connection.shared.requests.take(connection.place.address());
-        let ticket = Ticket { open: connection.activity.begin(), place, entry: None };
+        let open = connection.activity.begin();
+        let ticket = Ticket { open, place, entry: None, cookies: Vec::new() };
         Box::pin(async move { Ok(request::handle(connection, request, ticket).await) })
     }
 }
@@ -169,6 +175,9 @@ async fn serve_http1(connection: Arc<Connection>, stream: Box<dyn Stream>) {
     let mut builder = http1::Builder::new();
     // Head and body are copied into one buffer, and so into one record of TLS.
     builder.max_buf_size(BUFFER_BYTES).header_read_timeout(None).writev(false);
+    builder.max_headers(HEADERS_MAX).preserve_header_case(true).title_case_headers(true);
+    let linger = connection.shared.limits.client_silence;
+    let stream = Http1Stream::new(stream, &connection.activity, linger);
     let serving = builder.serve_connection(TokioIo::new(stream), Handler(Arc::clone(&connection)));
     run(&connection, std::pin::pin!(serving.with_upgrades()), |_| {}).await;
 }

@@ -23,6 +23,8 @@ pub(crate) struct Ticket {
     /// A request that finds none is refused.
     pub(crate) place: Option<Place>,
     pub(crate) entry: Option<Box<Entry>>,
+    /// What forward authentication has set when it admitted the request.
+    pub(crate) cookies: Vec<HeaderValue>,
 }
 
 pub(crate) struct Reply {

@@ -10,7 +10,7 @@ use crate::shared::Connection;
 use crate::table::Route;
 use crate::tally::Tally;
 use crate::tunnel::UpgradeRequest;
-use crate::upload::{Rules, Upload};
+use crate::upload::{self, Rules, Upload};
 use crate::{forward_auth, path};
 use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -42,6 +42,7 @@ pub(crate) async fn handle(
                 Passage { connection: &connection, route: &route, origin, client, tally: &tally };
             let mut response =
                 passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
+            forward_auth::pass_cookies(std::mem::take(&mut ticket.cookies), response.headers_mut());
             set_headers(&route, &mut response);
             // A service that was scaled to zero is meant to answer 503.
             let has_failed = response.status().is_server_error() && route.stopped.is_none();
@@ -60,8 +61,10 @@ pub(crate) async fn handle(
     let status = response.status();
     let is_own = matches!(response.body(), Content::Own(_));
     let is_malformed = is_own && matches!(status.as_u16(), 400 | 405 | 408 | 413);
-    if !is_http2 && !status.is_informational() && (is_malformed || *connection.is_stopping.borrow())
-    {
+    // The next request can't be found behind a body that nobody reads.
+    let is_last =
+        is_malformed || connection.activity.has_unread_body() || *connection.is_stopping.borrow();
+    if !is_http2 && !status.is_informational() && is_last {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if is_head && is_own {
@@ -294,7 +297,7 @@ impl Passage<'_> {
         }
         let authority = self.route.authority.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
         let present = || Some(shared.table().successor(self.route)?.authority.as_ref()?.target());
-        forward_auth::ask(authority, &present, head, &shared.limits).await
+        forward_auth::ask(authority, &present, head, &mut ticket.cookies, &shared.limits).await
     }
 
     /// The request as the task gets it, and whether by HTTP/2. Its framing follows from the body alone.
@@ -326,15 +329,7 @@ impl Passage<'_> {
             );
         let is_http2 =
             upgrade_request.is_none() && (is_grpc || options.protocol == BackendProtocol::H2c);
-        let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
-        if body.is_end_stream() {
-            head.headers.extend(had_length.then(|| (header::CONTENT_LENGTH, HeaderValue::from(0))));
-        } else if let Some(length) = length {
-            head.headers.insert(header::CONTENT_LENGTH, length.into());
-        } else if !is_http2 {
-            head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
-        head.headers.remove(header::EXPECT);
+        set_framing(&mut head, &body, is_http2);
         if let Some(upgrade_request) = upgrade_request {
             upgrade_request.announce(&mut head.headers);
         }
@@ -343,15 +338,36 @@ impl Passage<'_> {
             let uri =
                 hyper::http::uri::Builder::from(head.uri).scheme("http").authority(host.as_bytes());
             head.uri = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
-        } else {
-            head.headers.remove(header::TE);
         }
         // A call of gRPC may be a stream on which the client has nothing to say for long.
         let silence = if is_grpc { limits.stream_silence } else { limits.client_silence };
         let rules = Rules { bytes_max, silence, is_http2: head.version == Version::HTTP_2 };
+        // hyper passes `100 Continue` on only from HTTP/1.1 to HTTP/1.1.
+        let awaits_consent = !body.is_end_stream()
+            && head.version == Version::HTTP_11
+            && !is_http2
+            && headers::has_item(&head.headers, header::EXPECT, "100-continue");
         head.version = Version::HTTP_11;
-        head.extensions.clear();
         let body = Upload::new(body, rules, &self.connection.activity);
-        Ok((Request::from_parts(head, body), is_http2))
+        let mut request = Request::from_parts(head, body);
+        if awaits_consent {
+            upload::await_consent(&mut request, limits.continuation);
+        }
+        Ok((request, is_http2))
+    }
+}
+
+/// Says how long the body is, whatever the client has said. `is_http2` is the task's protocol.
+fn set_framing(head: &mut Parts, body: &Incoming, is_http2: bool) {
+    let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
+    if body.is_end_stream() {
+        // Some servers answer these methods with 411 unless they have a length.
+        if had_length || matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
+            head.headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
+    } else if let Some(length) = body.size_hint().exact() {
+        head.headers.insert(header::CONTENT_LENGTH, length.into());
+    } else if !is_http2 {
+        head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
 }

@@ -4,7 +4,7 @@ use crate::headers::has_item;
 use crate::reply::Content;
 use crate::shared::Connection;
 use crate::task::Lease;
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper::{Request, Response, StatusCode, Version};
@@ -24,7 +24,6 @@ impl UpgradeRequest {
         let protocol = request.headers().get(header::UPGRADE)?.clone();
         let name = protocol.to_str().ok()?.to_ascii_lowercase();
         let is_allowed = request.version() == Version::HTTP_11
-            && request.body().is_end_stream()
             && has_item(request.headers(), header::CONNECTION, "upgrade")
             && !name.contains([',', ' ', '\t'])
             && !["h2", "http", "tls"].iter().any(|start| name.starts_with(start));
@@ -32,8 +31,7 @@ impl UpgradeRequest {
     }
 
     pub(crate) fn announce(&self, headers: &mut HeaderMap) {
-        headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-        headers.insert(header::UPGRADE, self.protocol.clone());
+        announce(headers, self.protocol.clone());
     }
 
     /// Takes a response with status 101. The tunnel holds no lease: it would delay every update, and never end by itself.
@@ -43,6 +41,10 @@ impl UpgradeRequest {
         mut lease: Lease,
         connection: &Arc<Connection>,
     ) -> Result<Response<Content>, StatusCode> {
+        // Otherwise the client and the task would disagree on where the other protocol begins.
+        if connection.activity.has_unread_body() {
+            return Err(StatusCode::BAD_GATEWAY);
+        }
         let wanted = self.protocol.to_str().unwrap_or_default();
         let link =
             lease.link.take().filter(|_| has_item(response.headers(), header::UPGRADE, wanted));
@@ -52,8 +54,10 @@ impl UpgradeRequest {
             .driving(hyper::upgrade::on(&mut response))
             .await
             .map_err(|_| StatusCode::BAD_GATEWAY)?;
+        let granted = response.headers().get(header::UPGRADE).cloned();
         crate::headers::strip_hop_by_hop(response.headers_mut());
-        self.announce(response.headers_mut());
+        announce(response.headers_mut(), granted.unwrap_or(self.protocol));
+        connection.activity.become_tunnel();
         let connection = Arc::clone(connection);
         drop(shoal_spawn::spawn(async move {
             if let Ok(client) = self.client.await {
@@ -62,6 +66,12 @@ impl UpgradeRequest {
         }));
         Ok(response.map(|_| Content::Own(None)))
     }
+}
+
+fn announce(headers: &mut HeaderMap, protocol: HeaderValue) {
+    // Some programs compare this word with its case.
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, protocol);
 }
 
 async fn relay(client: Upgraded, backend: Upgraded, connection: &Connection) {

@@ -2,13 +2,14 @@
 
 use crate::activity::Activity;
 use bytes::Bytes;
-use hyper::StatusCode;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::{Request, StatusCode};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Sleep;
 
 /// What the one who waits for the response learns of the upload.
@@ -31,6 +32,8 @@ pub(crate) struct Rules {
 
 struct Flow {
     body: Incoming,
+    /// Nothing is read before this has ended.
+    consent: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     rules: Rules,
     bytes: u64,
     timer: Option<Pin<Box<Sleep>>>,
@@ -43,7 +46,7 @@ impl Upload {
         Self((!body.is_end_stream()).then(|| {
             let progress = Arc::default();
             let activity = Arc::clone(activity);
-            Box::new(Flow { body, rules, bytes: 0, timer: None, progress, activity })
+            Box::new(Flow { body, consent: None, rules, bytes: 0, timer: None, progress, activity })
         }))
     }
 
@@ -53,8 +56,28 @@ impl Upload {
     }
 }
 
+/// Holds the body back until the task says `100 Continue`, or for `patience`. hyper tells the client to continue when
+/// the body is first read, so a client whom the task refuses sends nothing.
+pub(crate) fn await_consent(request: &mut Request<Upload>, patience: Duration) {
+    let Some(flow) = &mut request.body_mut().0 else { return };
+    let consent = Arc::new(Notify::new());
+    let awaited = Arc::clone(&consent);
+    flow.consent = Some(Box::pin(async move {
+        let _given = tokio::time::timeout(patience, awaited.notified()).await;
+    }));
+    hyper::ext::on_informational(request, move |response| {
+        if response.status() == StatusCode::CONTINUE {
+            consent.notify_one();
+        }
+    });
+}
+
 impl Flow {
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StatusCode>> {
+        if let Some(consent) = &mut self.consent {
+            ready!(consent.as_mut().poll(context));
+            self.consent = None;
+        }
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
             let silence = self.rules.silence;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(silence)));
@@ -102,6 +125,9 @@ impl Body for Upload {
             flow.progress.refusal.get_or_init(|| status);
             BodyRefused
         });
+        if data.as_ref().is_ok_and(|data| data.is_none() || flow.body.is_end_stream()) {
+            flow.activity.set_unread_body(false);
+        }
         Poll::Ready(data.map(|data| data.map(Frame::data)).transpose())
     }
 

@@ -1,0 +1,91 @@
+//! Escapes the bytes of a request's target that hyper refuses, before hyper sees them. Pure.
+//!
+//! Scripts send queries such as `up{job="a"}` as they are, and other proxies serve them.
+//!
+//! *Invariant:* nothing changes from the first space or line end after the method on. So hyper alone decides where a
+//! head or a body ends.
+
+use crate::path::escape_byte;
+
+/// Follows the target of one request, which may arrive in several pieces.
+#[derive(Default)]
+pub struct Escaper {
+    /// Where the last piece has ended. `None` is outside of a target.
+    part: Option<Part>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Path,
+    Query,
+}
+
+impl Escaper {
+    /// Takes the first piece of a request's head. Returns what replaces it, or `None` if it stays as it is.
+    pub fn begin(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
+        let method = piece.iter().take_while(|byte| byte.is_ascii_uppercase()).count();
+        self.part = (method > 0 && piece[method..].starts_with(b" /")).then_some(Part::Path);
+        self.escape(piece, method + 1)
+    }
+
+    /// Takes any later piece of the connection's bytes, and returns the same.
+    pub fn resume(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
+        self.escape(piece, 0)
+    }
+
+    fn escape(&mut self, piece: &[u8], start: usize) -> Option<Vec<u8>> {
+        let mut part = self.part?;
+        let length = piece[start..].iter().position(|byte| *byte <= b' ');
+        let (target, rest) = piece[start..].split_at(length.unwrap_or(piece.len() - start));
+        self.part = match length {
+            Some(_) => None,
+            None if target.contains(&b'?') => Some(Part::Query),
+            None => Some(part),
+        };
+        if target.iter().all(|byte| byte.is_ascii() && !is_refused(*byte, Part::Path)) {
+            return None;
+        }
+        let mut escaped = String::with_capacity(2 * target.len());
+        for chunk in target.utf8_chunks() {
+            for letter in chunk.valid().chars() {
+                if letter == '?' {
+                    part = Part::Query;
+                }
+                match u8::try_from(letter) {
+                    Ok(byte) if is_refused(byte, part) => escaped.extend(escape_byte(byte)),
+                    _ => escaped.push(letter),
+                }
+            }
+            escaped.extend(chunk.invalid().iter().copied().flat_map(escape_byte));
+        }
+        Some([&piece[..start], escaped.as_bytes(), rest].concat())
+    }
+}
+
+fn is_refused(byte: u8, part: Part) -> bool {
+    matches!(byte, b'"' | b'<' | b'>') || (byte == b'`' && part == Part::Path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn escaped(pieces: &[&[u8]]) -> String {
+        let mut escaper = Escaper::default();
+        let mut all = escaper.begin(pieces[0]).unwrap_or(pieces[0].to_vec());
+        for piece in &pieces[1..] {
+            all.extend(escaper.resume(piece).unwrap_or(piece.to_vec()));
+        }
+        String::from_utf8(all).unwrap()
+    }
+
+    #[test]
+    fn only_the_target_is_escaped() {
+        let check = |pieces: &[&[u8]], expected: &str| assert_eq!(escaped(pieces), expected);
+        check(&[b"GET /q?a={b=\"c\"}>1 HTTP/1.1\r\n"], "GET /q?a={b=%22c%22}%3E1 HTTP/1.1\r\n");
+        check(&[b"GET /`?`=\xe4\xc3\xa4 H\r\nA: \"b\"\r\n"], "GET /%60?`=%E4ä H\r\nA: \"b\"\r\n");
+        check(&[b"PUT /a?<", b"`>", b"\n<a>", b"<b>"], "PUT /a?%3C`%3E\n<a><b>");
+        check(&[b"A: \"b\"\r\n", b"GET /<"], "A: \"b\"\r\nGET /<");
+        check(&[b"GET"], "GET");
+    }
+}
