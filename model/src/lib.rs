@@ -17,6 +17,7 @@
 //! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time zone, so every manager
 //!   computes the same times.
 //! * `route_defaults` says how a service is updated where its spec is silent.
+//! * `entrance` holds the ingress nodes that are in service, which DNS records and floating addresses follow.
 //! * `template` expands the placeholders in a spec.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
@@ -48,6 +49,7 @@ pub mod container;
 pub mod control;
 pub mod device;
 pub mod digest;
+pub mod entrance;
 pub mod error;
 pub mod event;
 pub mod fence;

@@ -29,6 +29,7 @@ macro_rules! with_object_kinds {
             Condition(kind: $crate::condition::ConditionKind, subject: $crate::condition::Subject) = $crate::condition::Condition, condition, conditions;
             Receiver(id: $crate::id::ReceiverId) = $crate::alert::Receiver, receiver, receivers;
             Silence(id: $crate::id::SilenceId) = $crate::alert::Silence, silence, silences;
+            Entrance = $crate::entrance::Entrance, entrance, entrances;
         }
     };
 }
@@ -38,6 +39,7 @@ impl ObjectKey {
     pub const fn feature_level(self) -> u32 {
         match self {
             Self::Condition(kind, _) => kind.feature_level(),
+            Self::Entrance => crate::level::V0_2,
             Self::Cluster { .. }
             | Self::Certificate(..)
             | Self::Issuers

@@ -98,6 +98,8 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /volumes/{name}", "data", "", ""),
         ("get /set-aside", "", "", ""),
         ("get /routes", "", "", ""),
+        ("get /ingress", "", "", ""),
+        ("post /ingress/nodes/{name}/leave", "worker1", "", "{}"),
         ("get /certificates", "", "", ""),
         ("get /acme", "", "", ""),
         ("get /local-root", "", "", ""),

@@ -4,7 +4,7 @@ use clap::Command;
 
 /// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
 const GROUPS: [(&str, &str); 5] = [
-    ("Applications in a cluster", "deploy stack service route cert secret config ui"),
+    ("Applications in a cluster", "deploy stack service route ingress cert secret config ui"),
     (
         "The cluster and its machines",
         "status machine install uninstall init join join-token leave node swarm net usage doctor daemon playground",

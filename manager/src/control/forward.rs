@@ -265,7 +265,12 @@ fn managers_level(state: &State, request: &ControlRequest) -> u32 {
 
 /// Requests that any node may make, about itself only ([`Method::Attach`]).
 pub(super) const fn is_of_any_node(request: &ControlRequest) -> bool {
-    matches!(request, ControlRequest::AttachContainer(_) | ControlRequest::DetachContainer(_))
+    matches!(
+        request,
+        ControlRequest::AttachContainer(_)
+            | ControlRequest::DetachContainer(_)
+            | ControlRequest::LeaveForShutdown(_)
+    )
 }
 
 fn remote(first: ControlResponse, stream: RpcStream) -> Answer {

@@ -9,6 +9,7 @@ mod answer;
 mod certificate;
 mod cluster;
 mod cluster_backup;
+mod entrance;
 mod execute;
 mod explain;
 mod feeds;

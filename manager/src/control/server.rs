@@ -42,7 +42,7 @@ impl ControlApi {
         if is_of_any_node(&request) {
             return reply(self.answer(caller, request).await, stream).await;
         }
-        let message = "a node may only attach and detach its own containers with this call";
+        let message = "a node may only attach and detach its own containers, and announce its shutdown, with this call";
         reply(Err(RpcError::new(ErrorCode::PermissionDenied, message)), stream).await
     }
 

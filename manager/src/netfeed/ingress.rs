@@ -1,28 +1,20 @@
 //! The records for proxies: which nodes run one, the routes, the services behind them, and the certificates.
 
 use super::count::count;
-use crate::store::{Change, Entity, Route, State, role_now};
+use crate::rules::entrance::is_ingress_node;
+use crate::store::{Change, Entity, Route, State};
 use rustls_pki_types::PrivateKeyDer;
 use shoal_model::certificate::{Certificate, Issued};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::ObjectKey;
-use shoal_model::ingress::{INGRESS_LABEL, ProxyRoute, SiteCertificate};
+use shoal_model::ingress::{ProxyRoute, SiteCertificate};
 use shoal_model::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
 };
 use shoal_model::route::STOPPED_PAGE_BYTES_MAX;
-use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceId};
+use shoal_model::{NetworkId, Node, Service, ServiceId};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Whether the node serves routes. Its label decides, and without one its role.
-pub fn is_ingress_node(node: &Node) -> bool {
-    match node.spec.labels.get(INGRESS_LABEL).map(String::as_str) {
-        Some("true" | "") => true,
-        Some("false") => false,
-        Some(_) | None => role_now(node) == NodeRole::Manager,
-    }
-}
 
 pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
     let settings = state.cluster().map(|cluster| cluster.spec.proxy.clone()).unwrap_or_default();

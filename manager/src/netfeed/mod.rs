@@ -24,8 +24,8 @@ mod traffic;
 #[cfg(test)]
 mod tests;
 
+pub use crate::rules::entrance::is_ingress_node;
 pub use catalogue::view;
-pub use ingress::is_ingress_node;
 pub use records::is_reachable;
 pub(crate) use records::record;
 pub use term::NotConfirmed;

@@ -80,7 +80,7 @@ fn node(node: &Node) -> Option<NetNode> {
         mesh: node.mesh?,
         relay: node.manager.is_some(),
         daemon_ports: daemon.map(|addr| addr.port()).collect(),
-        is_ingress: ingress::is_ingress_node(node),
+        is_ingress: crate::rules::entrance::is_ingress_node(node),
     })
 }
 

@@ -17,6 +17,7 @@
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
 //! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
+//! * `entrance` says which ingress nodes are in service, and when one that leaves may go.
 //! * [`ingress_ports`] tells a closed port of an ingress node from one that is only restricted.
 //! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
 //! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
@@ -27,6 +28,7 @@ pub(crate) mod crashes;
 pub(crate) mod defaults;
 pub(crate) mod deployment;
 pub(crate) mod detours;
+pub(crate) mod entrance;
 pub(crate) mod expansion;
 mod failure;
 pub(crate) mod guards;

@@ -8,6 +8,7 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
 use crate::codec::Added;
+use crate::entrance::{EntranceChange, EntranceView, LeaveProgress};
 use crate::error::ReportedError;
 use crate::id::{ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
@@ -505,6 +506,17 @@ requests! {
     PromoteStack(String) -> ();
     /// Has the unfinished deployment of the stack with this name go back.
     AbortStack(String) -> ();
+    /// The ingress nodes, and which of them are in service.
+    GetEntrance -> EntranceView;
+    ChangeEntrance(Box<EntranceChange>) -> ();
+    /// Takes a node out of service. The caller repeats the request until the node may go.
+    LeaveEntrance {
+        node_id: NodeId,
+        /// How long the node stays out after that, unless its daemon restarts.
+        hold: std::time::Duration,
+    } -> LeaveProgress;
+    /// [`LeaveEntrance`] for the calling node, which may be a worker, and whose proxy is about to stop.
+    LeaveForShutdown -> LeaveProgress;
 }
 
 impl ControlRequest {

@@ -8,6 +8,7 @@ use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
 use crate::codec;
+use crate::entrance::{EntranceView, LeaveProgress};
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::Item;
 use crate::traefik::LabelRoute;
@@ -78,6 +79,8 @@ pub enum ControlResponse {
     /// Part of a list of what Traefik's labels open.
     LabelRoutes(Vec<LabelRoute>),
     Review(Box<Review>),
+    Entrance(Box<EntranceView>),
+    LeaveProgress(LeaveProgress),
 }
 
 /// A value that answers a request.
@@ -202,6 +205,8 @@ response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));
 response!(LabelRoutes(Vec<LabelRoute>));
 response!(Review(Box<Review>));
+response!(Entrance(Box<EntranceView>));
+response!(LeaveProgress(LeaveProgress));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

@@ -126,6 +126,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::ListCertificates(_)
             | Is::GetIssuers(_)
             | Is::ListRoutes(_)
+            | Is::GetEntrance(_)
             | Is::ListReceivers(_)
             | Is::ListSilences(_)
             | Is::PlanRebalance(_)

@@ -91,7 +91,7 @@ pub(crate) struct TableArgs {
     pub(crate) quiet: bool,
 }
 
-fn seconds(text: &str) -> Result<u64, Expected> {
+pub(super) fn seconds(text: &str) -> Result<u64, Expected> {
     let duration = shoal_model::time::parse_go_duration(text).filter(|it| it.subsec_nanos() == 0);
     duration.map(|it| it.as_secs()).ok_or(Expected("whole seconds, such as 90s or 2h"))
 }

@@ -16,6 +16,7 @@ pub(crate) mod daemon;
 mod expected;
 pub(crate) mod groups;
 pub(crate) mod image;
+pub(crate) mod ingress;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod one_off;
@@ -74,6 +75,9 @@ pub(crate) enum Command {
     /// Show the routes: host names that lead to services
     #[command(subcommand)]
     Route(route::RouteCommand),
+    /// Manage how visitors find the ingress nodes that serve
+    #[command(subcommand)]
+    Ingress(ingress::IngressCommand),
     /// Manage secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),

@@ -11,9 +11,9 @@ use crate::client::Client;
 use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
-    alert, certificate, container, context, copy, image, inspect, logs, net, network, node,
-    playground, registry, remote, route, run, secret, service, stack, stats, status, swarm, system,
-    until_interrupted, volume,
+    alert, certificate, container, context, copy, image, ingress, inspect, logs, net, network,
+    node, playground, registry, remote, route, run, secret, service, stack, stats, status, swarm,
+    system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -41,6 +41,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,
+        Command::Ingress(command) => ingress::dispatch(client, command).await,
         Command::Route(command) => route::dispatch(client, command).await,
         Command::Node(command) => node::dispatch(client, command).await,
         Command::Membership(command) => {

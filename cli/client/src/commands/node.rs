@@ -5,6 +5,7 @@ use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::container::print_warnings;
+use crate::commands::departure::follow_drain;
 use crate::commands::volume::drain;
 use crate::commands::{describe_each, filtered, for_each, placement, print, style, tasks};
 use crate::error::{CliError, OLD_DAEMON, Result};
@@ -61,6 +62,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
                     drain::move_away(client, &node.id).await?;
                 }
                 drain_one(client, &node.id, force).await?;
+                follow_drain(client, &node.id, |text| eprintln!("{name}: {text}")).await?;
                 print(&format!("{name}\n"))
             });
             drain::interruptible(all).await

@@ -5,6 +5,7 @@ use super::remote::{LOCKED, Machine};
 use super::ssh::Ssh;
 use crate::args::GlobalFlags;
 use crate::client::Client;
+use crate::commands::departure::{self, unless_too_old};
 use crate::commands::node::change;
 use crate::commands::swarm::membership;
 use crate::destination::Destination;
@@ -14,6 +15,7 @@ use shoal_model::NodeId;
 use shoal_model::error::printable;
 use shoal_wire::docker::node::{Node, NodeSpec, Reachability};
 use shoal_wire::docker::swarm::UnlockKey;
+use shoal_wire::v1::ingress::{INGRESS, IngressStanding};
 use std::sync::Arc;
 
 /// The label of a node that says where ssh reaches its machine, as `[USER@]HOST[:PORT]`.
@@ -108,6 +110,26 @@ impl Cluster {
             Ok(*spec != before)
         };
         self.retry(async || change(&self.client, id, &differs).await).await.map(drop)
+    }
+
+    /// Takes the node out of service, and waits until its proxy may stop. It returns by itself when its daemon has
+    /// restarted, and also if nothing happens for some minutes.
+    pub(super) async fn leave_entrance(&self, node: &Node) -> Result<()> {
+        let tell = |text: &str| say(&name(node), text);
+        unless_too_old(departure::leave(&self.client, &node.id, None, tell).await)
+    }
+
+    /// Waits until the node is in service again, so that the next one can leave.
+    pub(super) async fn await_return(&self, node: &Node) -> Result<()> {
+        let tell = |text: &str| say(&name(node), text);
+        unless_too_old(departure::follow_return(&self.client, &node.id, tell).await)
+    }
+
+    /// Whether the node's proxy is known not to serve. Nobody waits for such a node to return.
+    pub(super) async fn has_failed_proxy(&self, node: &Node) -> bool {
+        let ingress = within(LOOK_MAX, self.client.v1(&INGRESS, &[]).send()).await;
+        let nodes = ingress.map(|ingress| ingress.nodes).unwrap_or_default();
+        nodes.iter().any(|found| found.id == node.id && found.standing == IngressStanding::Failed)
     }
 
     /// Sets a label, unless the node has it already.

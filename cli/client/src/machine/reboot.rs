@@ -1,6 +1,7 @@
 //! `shoal machine reboot`
 //!
 //! The daemon itself hands over its tasks and its leadership when its machine shuts down, so nothing is drained here.
+//! An ingress node leaves the set of nodes in service first, while the whole machine still works.
 
 use super::cluster::{Cluster, name};
 use super::health::{Baseline, quorum_loss};
@@ -69,6 +70,8 @@ async fn reboot_one(
     force: bool,
 ) -> Result<()> {
     let key = cluster.unlock_key(node).await?;
+    let had_failed = cluster.has_failed_proxy(node).await;
+    cluster.leave_entrance(node).await?;
     // It may have booted since the login, and that boot must not be taken for the one that is ordered here.
     let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;
     check_quorum(cluster, node, force).await?;
@@ -92,5 +95,6 @@ async fn reboot_one(
         cluster.reconnect().await?;
     }
     booted.say("waiting for the node and the services");
-    baseline.wait(cluster, &node.id, RECOVERY_MAX).await
+    baseline.wait(cluster, &node.id, RECOVERY_MAX).await?;
+    if had_failed { Ok(()) } else { cluster.await_return(node).await }
 }

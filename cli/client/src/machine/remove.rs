@@ -78,6 +78,7 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     }
     demote(cluster, &node).await?;
     drain(cluster, id).await?;
+    cluster.leave_entrance(&node).await?;
     // Only a valid id becomes part of a command.
     let node_id: NodeId = id.parse().map_err(protocol)?;
     let note = format!("echo {node_id} >{LEAVING_FILE} && sync {LEAVING_FILE}");

@@ -94,10 +94,12 @@ impl<'a> Turn<'a> {
             return Err(CliError::Refused(format!("{loss}. Bring the other managers back first")));
         }
         let key = cluster.unlock_key(node).await?;
+        let had_failed = cluster.has_failed_proxy(node).await;
+        cluster.leave_entrance(node).await?;
         let Err(error) = self.switch(cluster, baseline, monitor, key.as_ref()).await else {
             machine.run("remove the old binary", "rm -f $shoal.previous").await?;
             machine.say("upgraded");
-            return Ok(());
+            return if had_failed { Ok(()) } else { cluster.await_return(node).await };
         };
         machine.say("putting the old binary back");
         let restored = async {

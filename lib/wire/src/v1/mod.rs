@@ -15,6 +15,7 @@ mod endpoint;
 mod error;
 pub mod event;
 pub mod image;
+pub mod ingress;
 pub mod limit;
 pub mod log;
 pub mod mesh;

@@ -5,6 +5,7 @@ mod attachment;
 mod certificate;
 mod cluster;
 mod condition;
+mod entrance;
 mod lease;
 mod network;
 mod node;

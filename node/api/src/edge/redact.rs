@@ -89,6 +89,7 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         | Frame::Network(_)
         | Frame::Networks(_)
         | Frame::Silences(_)
+        | Frame::Entrance(_)
         | Frame::NetworkCheck(_) => frame,
         _ => return None,
     })

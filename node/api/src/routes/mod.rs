@@ -12,6 +12,7 @@ mod cluster_volumes;
 mod container_io;
 mod container_list;
 mod containers;
+mod entrance;
 mod events;
 mod follow;
 mod gather;
@@ -68,6 +69,7 @@ pub(crate) fn table() -> Vec<Route> {
         container_io::routes,
         container_list::routes,
         containers::routes,
+        entrance::routes,
         events::routes,
         image_commit::routes,
         image_push::routes,

@@ -1,0 +1,108 @@
+//! Waits while an ingress node leaves or returns. The leader decides when that is over.
+
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use crate::wait::{Changes, Look, retry, wait_until};
+use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::ingress::{
+    INGRESS, IngressNode, IngressStanding, LEAVE, LeaveRequest, LeaveState, Leaving,
+};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const POLL_PERIOD: Duration = Duration::from_millis(250);
+
+/// How long a node that should be back may show as failed or leaving.
+const RETURN_MAX: Duration = Duration::from_secs(60);
+
+/// Takes a node out of service, and waits until it may stop. `say` gets what the user should read meanwhile.
+pub(crate) async fn leave(
+    client: &Client,
+    node: &str,
+    hold_seconds: Option<u64>,
+    say: impl Fn(&str),
+) -> Result<()> {
+    let request = LeaveRequest { hold_seconds };
+    let ask = async || client.v1(&LEAVE, &[node]).body(&request).send().await.map(Some);
+    follow(client, ask, say).await
+}
+
+/// Waits until no visitor is sent to a node that has been drained.
+pub(crate) async fn follow_drain(client: &Client, node_id: &str, say: impl Fn(&str)) -> Result<()> {
+    let ask = async || {
+        let leaving = find(client, node_id).await?.and_then(|node| node.leaving);
+        // A drained node that stays in service goes on serving, so there is nothing to warn of.
+        Ok(leaving.filter(|leaving| leaving.state != LeaveState::Last))
+    };
+    unless_too_old(follow(client, ask, say).await)
+}
+
+/// Waits until a node that has left is back so far that the next one can leave.
+pub(crate) async fn follow_return(
+    client: &Client,
+    node_id: &str,
+    say: impl Fn(&str),
+) -> Result<()> {
+    let end = Instant::now() + RETURN_MAX;
+    let mut has_said = false;
+    wait_until(Changes::every(POLL_PERIOD), async || {
+        let node = retry(client, async || find(client, node_id).await).await?;
+        let Some(node) = node.filter(|node| !node.settled) else { return Ok(Look::Done(())) };
+        let is_away = matches!(node.standing, IngressStanding::Failed | IngressStanding::Leaving);
+        if is_away && Instant::now() >= end {
+            let IngressNode { name, standing, reason, .. } = node;
+            return Err(CliError::Refused(format!(
+                "node `{name}` is not back in service, but {standing} ({reason}): see `shoal ingress ls`"
+            )));
+        }
+        if node.in_service && node.balanced && !std::mem::replace(&mut has_said, true) {
+            say("back in service; waiting for the load balancer to notice");
+        }
+        Ok(Look::Pending)
+    })
+    .await
+}
+
+/// A cluster that still has nodes of 0.1.0 keeps no set of nodes in service, so there is nothing to wait for.
+pub(crate) fn unless_too_old(outcome: Result<()>) -> Result<()> {
+    match outcome.as_ref().err().and_then(CliError::code) {
+        Some(ErrorCode::NotFound | ErrorCode::FailedPrecondition) => Ok(()),
+        _ => outcome,
+    }
+}
+
+async fn find(client: &Client, node_id: &str) -> Result<Option<IngressNode>> {
+    let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
+    Ok(nodes.into_iter().find(|node| node.id == node_id))
+}
+
+async fn follow(
+    client: &Client,
+    ask: impl AsyncFn() -> Result<Option<Leaving>>,
+    say: impl Fn(&str),
+) -> Result<()> {
+    let mut said = String::new();
+    let mut is_first_look = true;
+    wait_until(Changes::every(POLL_PERIOD), async || {
+        let leaving = retry(client, async || ask().await).await?;
+        let Leaving { state, awaited, seconds_left } = leaving.unwrap_or_default();
+        let awaited = awaited.unwrap_or_default();
+        match state {
+            LeaveState::Left => {}
+            LeaveState::Last => say("no other node can take its visitors, so it stays in service"),
+            LeaveState::TimedOut => say(&format!(
+                "gave up waiting for {awaited}; `shoal ingress update --leave-timeout` allows more time"
+            )),
+            LeaveState::Waiting => {
+                // A wait that is over at the second look is not worth a line.
+                if !std::mem::take(&mut is_first_look) && said != awaited {
+                    say(&format!("waiting for {awaited}, at most {seconds_left} s"));
+                    said = awaited;
+                }
+                return Ok(Look::Pending);
+            }
+        }
+        Ok(Look::Done(()))
+    })
+    .await
+}

@@ -1,0 +1,76 @@
+//! `shoal ingress …`: the nodes that visitors are sent to.
+
+use crate::args::alert::TableArgs;
+use crate::args::ingress::{IngressCommand, UpdateArgs};
+use crate::client::Client;
+use crate::commands::{departure, print, print_objects};
+use crate::error::Result;
+use crate::render::human;
+use crate::render::list::{self, Column, ListStyle};
+use serde_json::json;
+use shoal_model::Timestamp;
+use shoal_wire::docker::node::Node;
+use shoal_wire::v1::ingress::{
+    INGRESS, IngressUpdate, PublicAddresses, RETURN, SET_ADDRESSES, UPDATE,
+};
+use std::time::SystemTime;
+
+const COLUMNS: &[Column] = &[
+    ("NODE", "Name"),
+    ("IN SERVICE", "InService"),
+    ("STANDING", "Standing"),
+    ("SINCE", "Since"),
+    ("PUBLIC ADDRESSES", "Addresses"),
+    ("NOTE", "Reason"),
+];
+
+pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result<()> {
+    match command {
+        IngressCommand::Ls(args) => ls(client, &args).await,
+        IngressCommand::Address { node, addresses, rm: _ } => {
+            let body = PublicAddresses { addresses };
+            client.v1(&SET_ADDRESSES, &[&node]).body(&body).send().await?;
+            print(&format!("{node}\n"))
+        }
+        IngressCommand::Inspect(format) => {
+            print_objects(&[client.v1(&INGRESS, &[]).send().await?], &format)
+        }
+        IngressCommand::Leave { node, seconds } => {
+            departure::leave(client, &node, Some(seconds), |text| eprintln!("{node}: {text}"))
+                .await?;
+            print(&format!("{node}\n"))
+        }
+        IngressCommand::Return { node } => {
+            let found: Node = client.get(&["nodes", &node]).json().await?;
+            client.v1(&RETURN, &[&found.id]).send().await?;
+            departure::follow_return(client, &found.id, |text| eprintln!("{node}: {text}")).await?;
+            print(&format!("{node}\n"))
+        }
+        IngressCommand::Update(UpdateArgs { leave_timeout, balancer_delay }) => {
+            let update = IngressUpdate {
+                leave_timeout_seconds: leave_timeout,
+                balancer_delay_seconds: balancer_delay,
+            };
+            client.v1(&UPDATE, &[]).body(&update).send().await
+        }
+    }
+}
+
+async fn ls(client: &Client, args: &TableArgs) -> Result<()> {
+    let ingress = client.v1(&INGRESS, &[]).send().await?;
+    let now = Timestamp::from(SystemTime::now());
+    let rows = list::rows(ingress.nodes.iter().map(|node| {
+        let since = node.since.as_deref().and_then(human::parse);
+        json!({
+            "ID": node.id,
+            "Name": node.name,
+            "InService": if node.in_service { "yes" } else { "no" },
+            "Standing": node.standing,
+            "Since": since.map(|at| human::since(at, now) + " ago").unwrap_or_default(),
+            "Addresses": node.addresses.join(", "),
+            "Reason": node.reason,
+        })
+    }));
+    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("Name") };
+    print(&list::render(&rows, COLUMNS, &[], &style)?)
+}

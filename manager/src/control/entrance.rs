@@ -1,0 +1,88 @@
+//! The entrance: which ingress nodes are in service, their public addresses, and their departures.
+
+use super::handler::{Call, Handler};
+use crate::rules::Failure;
+use crate::rules::entrance::{self, is_followed};
+use crate::store::State;
+use shoal_model::control::request::{ChangeEntrance, GetEntrance, LeaveEntrance, LeaveForShutdown};
+use shoal_model::entrance::{EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing};
+use shoal_model::{Availability, Node, NodeId, Timestamp};
+use std::time::Duration;
+
+impl Handler for GetEntrance {
+    async fn handle(self, call: Call<'_>) -> Result<EntranceView, Failure> {
+        Ok(view(call.state, call.context.clock.now()))
+    }
+}
+
+impl Handler for ChangeEntrance {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| {
+            let mut changed = entrance::current(state);
+            entrance::change(state, &mut changed, &self.0)?;
+            Ok((Vec::from_iter(entrance::write(state, changed)), ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for LeaveEntrance {
+    async fn handle(self, call: Call<'_>) -> Result<LeaveProgress, Failure> {
+        leave(call, self.node_id, self.hold).await
+    }
+}
+
+impl Handler for LeaveForShutdown {
+    async fn handle(self, call: Call<'_>) -> Result<LeaveProgress, Failure> {
+        if !is_followed(call.state) {
+            return Ok(LeaveProgress::Left);
+        }
+        leave(call, call.caller, HOLD_DEFAULT).await
+    }
+}
+
+async fn leave(call: Call<'_>, node_id: NodeId, hold: Duration) -> Result<LeaveProgress, Failure> {
+    let now = call.context.clock.now();
+    let decide = |state: &State| {
+        let mut changed = entrance::current(state);
+        entrance::depart(state, &mut changed, node_id, hold, now)?;
+        Ok((Vec::from_iter(entrance::write(state, changed)), ()))
+    };
+    call.context.propose_decided(call.state, decide).await?;
+    let state = call.context.fresh_view().await?;
+    Ok(entrance::progress(&state, &entrance::current(&state), node_id, now))
+}
+
+fn view(state: &State, now: Timestamp) -> EntranceView {
+    let mut shown = entrance::current(state);
+    if shown.members.is_empty() {
+        shown.members = entrance::assumed(state);
+    }
+    let in_service = shown.in_service();
+    let is_listed = |node: &Node| {
+        entrance::is_ingress_node(node)
+            || shown.members.contains_key(&node.id)
+            || shown.addresses.contains_key(&node.id)
+    };
+    let node_view = |node: &Node| {
+        let member = shown.members.get(&node.id);
+        let departure = shown.departures.get(&node.id).copied();
+        let is_spared = departure.is_some()
+            || node.spec.availability == Availability::Drain
+            || member.is_some_and(|member| member.standing == Standing::Leaving);
+        IngressNodeView {
+            id: node.id,
+            name: node.display_name(),
+            addresses: shown.addresses_of(node.id).collect(),
+            member: member.cloned(),
+            is_in_service: in_service.contains(&node.id),
+            progress: is_spared.then(|| entrance::progress(state, &shown, node.id, now)),
+            departure,
+            is_settled: entrance::is_settled(&shown, node.id, now),
+        }
+    };
+    let listed = state.nodes().filter(|node| is_listed(node));
+    let mut nodes: Vec<_> = listed.map(|node| node_view(node)).collect();
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    EntranceView { settings: shown.settings, nodes }
+}

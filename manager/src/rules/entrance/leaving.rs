@@ -1,0 +1,74 @@
+//! When a node that leaves the set may stop its proxy.
+
+use crate::store::State;
+use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, Standing};
+use shoal_model::{NodeId, Timestamp};
+
+/// How far a node that is drained or asked to leave has come. Every reboot, upgrade and removal goes by this.
+pub(crate) fn progress(
+    state: &State,
+    entrance: &Entrance,
+    node_id: NodeId,
+    now: Timestamp,
+) -> LeaveProgress {
+    let Some(node) = state.node(node_id) else { return LeaveProgress::Left };
+    let departure = entrance.departures.get(&node_id);
+    let (awaited, since) = match (entrance.members.get(&node_id), departure) {
+        (Some(member), Some(departure)) if member.standing < Standing::Leaving => {
+            (Some(Awaited::Checks), departure.since)
+        }
+        (Some(member), None) if member.standing == Standing::Serving => {
+            (Some(Awaited::Checks), node.meta.updated_at)
+        }
+        (None, Some(departure)) if entrance.members.is_empty() && has_routes(state) => {
+            (Some(Awaited::Checks), departure.since)
+        }
+        (None, _) => return LeaveProgress::Left,
+        // Waiting would save no visitor.
+        (Some(member), _) if member.standing == Standing::Failed => return LeaveProgress::Left,
+        (Some(_), _) if entrance.in_service().contains(&node_id) => return LeaveProgress::Last,
+        (Some(member), _) => (awaited(state, entrance, node_id, now), member.since),
+    };
+    let Some(awaited) = awaited else { return LeaveProgress::Left };
+    let time_left = entrance.settings.leave_timeout.saturating_sub(now.since(since));
+    if time_left.is_zero() {
+        return LeaveProgress::TimedOut(awaited);
+    }
+    LeaveProgress::Waiting { awaited, time_left }
+}
+
+/// What still sends visitors to a node whose proxy serves, and which has been out of service since its [`Member::since`].
+///
+/// Each way to a node has a clause here. A clause holds the node only while waiting helps: if no other node is eligible
+/// for that way, it does not. [`progress`] applies the user's bound.
+fn awaited(
+    _state: &State,
+    entrance: &Entrance,
+    node_id: NodeId,
+    now: Timestamp,
+) -> Option<Awaited> {
+    let member = entrance.members.get(&node_id)?;
+    let clauses = [is_balancer_behind(entrance, member, now).then_some(Awaited::LoadBalancer)];
+    clauses.into_iter().flatten().next()
+}
+
+/// Whether the node has returned from its last absence so far that the next one can leave.
+pub(crate) fn is_settled(entrance: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
+    let is_back = |member: &Member| match member.standing {
+        Standing::Serving => !is_balancer_behind(entrance, member, now),
+        Standing::Drained => {
+            !(entrance.in_service().contains(&node_id) && is_balancer_behind(entrance, member, now))
+        }
+        Standing::Recovering | Standing::Leaving | Standing::Failed => false,
+    };
+    !entrance.departures.contains_key(&node_id)
+        && entrance.members.get(&node_id).is_none_or(is_back)
+}
+
+fn is_balancer_behind(entrance: &Entrance, member: &Member, now: Timestamp) -> bool {
+    member.is_balanced && now.since(member.since) < entrance.settings.balancer_delay
+}
+
+fn has_routes(state: &State) -> bool {
+    state.routes().next().is_some()
+}

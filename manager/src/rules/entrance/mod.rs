@@ -1,0 +1,40 @@
+//! Which ingress nodes are in service, and when one of them may go.
+//!
+//! Whatever sends visitors to nodes reads `State::entrance`, and follows [`Entrance::in_service_among`]. It has a clause
+//! in two functions: `members::is_followed`, so that the leader checks the proxies while it is set up, and
+//! `leaving::awaited`, so that a node waits for it.
+//!
+//! * `members` turns the checks of proxies into standings, and damps a node that flaps.
+//! * `leaving` says how far a node has come with leaving.
+//! * `changes` checks and applies what users ask for.
+
+mod changes;
+mod leaving;
+mod members;
+
+pub(crate) use changes::{change, depart};
+pub(crate) use leaving::{is_settled, progress};
+pub use members::is_ingress_node;
+pub(crate) use members::{assumed, is_followed};
+
+use crate::store::State;
+use shoal_model::Version;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::entrance::Entrance;
+
+/// A copy of the stored entrance to change, or a new one.
+pub(crate) fn current(state: &State) -> Entrance {
+    state.entrance().map(|stored| Entrance::clone(stored)).unwrap_or_default()
+}
+
+/// The action that stores a changed copy of [`current`]. `None` if nothing has changed.
+pub(crate) fn write(state: &State, entrance: Entrance) -> Option<StoreAction> {
+    let is_same = match state.entrance() {
+        Some(stored) => **stored == entrance,
+        None => entrance == Entrance::default(),
+    };
+    let is_new = entrance.meta.version == Version(0);
+    let object = Object::Entrance(Box::new(entrance));
+    (!is_same)
+        .then(|| if is_new { StoreAction::Create(object) } else { StoreAction::Update(object) })
+}

@@ -1,0 +1,208 @@
+//! The entrance of a cluster: the ingress nodes that visitors should go to. See `docs/reference/ingress.md`.
+//!
+//! The leader checks the proxies and stores a [`Standing`] for each ingress node. DNS records, floating addresses and the
+//! path for load balancers all follow [`Entrance::in_service_among`].
+
+use crate::{Meta, NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// The path at which a proxy tells a load balancer whether its node is in service.
+pub const READY_PATH: &str = "/.well-known/shoal/ready";
+
+/// A load balancer counts as present for this long after it has asked for [`READY_PATH`].
+pub const BALANCER_MEMORY: Duration = Duration::from_secs(300);
+
+/// The longest of the times in [`EntranceSettings`].
+pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+/// The longest time for which one request keeps a node out of service.
+pub const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// How long a node stays out of service after it may go, unless the request says otherwise or its daemon restarts.
+pub const HOLD_DEFAULT: Duration = Duration::from_secs(300);
+
+/// The one object with the settings of the entrance and the standing of each ingress node. A cluster that has never used
+/// any of this has none.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Entrance {
+    pub meta: Meta,
+    pub settings: EntranceSettings,
+    /// The public addresses that the operator has confirmed: for each node at most one of each family. No two nodes have
+    /// the same.
+    pub addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
+    /// The nodes that run a proxy. It is empty while there is no route, and while nothing follows the set.
+    pub members: BTreeMap<NodeId, Member>,
+    /// The nodes that were asked to leave.
+    pub departures: BTreeMap<NodeId, Departure>,
+}
+
+/// The user's settings for the entrance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntranceSettings {
+    /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to other nodes.
+    pub leave_timeout: Duration,
+    /// The time that a load balancer needs to notice a change of the answer at [`READY_PATH`].
+    pub balancer_delay: Duration,
+}
+
+impl Default for EntranceSettings {
+    fn default() -> Self {
+        Self { leave_timeout: Duration::from_secs(120), balancer_delay: Duration::from_secs(60) }
+    }
+}
+
+/// What the leader has found out about a node that runs a proxy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub standing: Standing,
+    /// When the standing last changed, or the node last entered or left [`Entrance::in_service`].
+    pub since: Timestamp,
+    /// Why it has [`Standing::Failed`].
+    pub fault: Option<Fault>,
+    /// When [`Standing::Recovering`] ends.
+    pub steady_at: Timestamp,
+    /// How often it has failed in short succession. Each failure doubles the time of its recovery.
+    pub failures: u32,
+    /// When the last of those failures began.
+    pub failed_at: Timestamp,
+    /// Another machine has asked its proxy for [`READY_PATH`] within [`BALANCER_MEMORY`].
+    pub is_balanced: bool,
+}
+
+/// How fit a node is for visitors, the fittest first. Only the nodes with the best standing are in service, so a node
+/// that should be spared still serves while there is no better one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Standing {
+    Serving,
+    /// Its proxy serves, and its availability is `drain`.
+    Drained,
+    /// Its proxy serves again, but has not done so for long enough.
+    Recovering,
+    /// Its proxy serves, but is about to stop.
+    Leaving,
+    /// It is never in service.
+    Failed,
+}
+
+/// Why a node can't take visitors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fault {
+    NodeDown,
+    /// Neither its daemon nor its proxy's ports answer the leader.
+    Unreachable,
+    /// Its daemon answers, and says that the proxy does not serve.
+    ProxyDown,
+}
+
+/// A request that a node stay out of service. It ends when the node's daemon has started anew, or at `until`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub since: Timestamp,
+    pub until: Timestamp,
+}
+
+impl Entrance {
+    /// The nodes that visitors should go to. See [`Self::in_service_among`].
+    pub fn in_service(&self) -> BTreeSet<NodeId> {
+        self.in_service_among(|_| true)
+    }
+
+    /// The nodes that visitors should go to, if only the `eligible` ones can be used, such as those with a confirmed
+    /// IPv6 address.
+    ///
+    /// An empty set means that none of them serves, or that the leader does not know yet. It must never be published:
+    /// whatever follows the set then stays as it is.
+    pub fn in_service_among(&self, eligible: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
+        let usable = || {
+            let members = self.members.iter();
+            members.filter(|(id, member)| member.standing != Standing::Failed && eligible(**id))
+        };
+        let best = usable().map(|(_, member)| member.standing).min();
+        usable().filter(|(_, member)| Some(member.standing) == best).map(|(id, _)| *id).collect()
+    }
+
+    /// The confirmed public addresses of a node, IPv4 first.
+    pub fn addresses_of(&self, node_id: NodeId) -> impl Iterator<Item = IpAddr> {
+        self.addresses.get(&node_id).into_iter().flatten().copied()
+    }
+}
+
+/// A user's change of the [`Entrance`]. Each names only what it changes, so two of them never undo each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EntranceChange {
+    /// Replaces the confirmed addresses of a node.
+    Addresses { node_id: NodeId, addresses: BTreeSet<IpAddr> },
+    /// Sets those of the [`EntranceSettings`] that are given.
+    Times { leave_timeout: Option<Duration>, balancer_delay: Option<Duration> },
+    /// Ends the [`Departure`] of a node, if it has one.
+    Return(NodeId),
+}
+
+/// What still sends visitors to a node that is leaving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Awaited {
+    /// The leader has not checked the other nodes yet.
+    Checks,
+    /// DNS records name the node, or resolvers may still have such records.
+    Records,
+    FloatingAddress,
+    LoadBalancer,
+}
+
+impl std::fmt::Display for Awaited {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::Checks => "the leader to check the ingress nodes",
+            Self::Records => "its DNS records to be removed and to expire",
+            Self::FloatingAddress => "the floating address to move",
+            Self::LoadBalancer => "the load balancer to notice",
+        })
+    }
+}
+
+/// How far a node has come with leaving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaveProgress {
+    /// No new visitor comes to it.
+    Left,
+    /// It may go after `time_left` at the latest.
+    Waiting { awaited: Awaited, time_left: Duration },
+    /// [`EntranceSettings::leave_timeout`] has passed. It may go, although visitors may still come.
+    TimedOut(Awaited),
+    /// No other node can take its visitors, so it may go at once.
+    Last,
+}
+
+impl LeaveProgress {
+    /// Whether the node's proxy may stop now.
+    pub const fn may_go(self) -> bool {
+        !matches!(self, Self::Waiting { .. })
+    }
+}
+
+/// The entrance, as users see it. It holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntranceView {
+    pub settings: EntranceSettings,
+    /// The ingress nodes, and the others that have a confirmed address, by name.
+    pub nodes: Vec<IngressNodeView>,
+}
+
+/// One node of an [`EntranceView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressNodeView {
+    pub id: NodeId,
+    pub name: String,
+    pub addresses: BTreeSet<IpAddr>,
+    /// `None` if it runs no proxy.
+    pub member: Option<Member>,
+    pub is_in_service: bool,
+    /// Set while it is drained or leaving.
+    pub progress: Option<LeaveProgress>,
+    pub departure: Option<Departure>,
+    /// It has returned from its last absence, and a load balancer has had the time to notice. The next node may leave.
+    pub is_settled: bool,
+}
