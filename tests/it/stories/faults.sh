@@ -11,12 +11,13 @@ declare -A promised=([stop-first]=3 [start-first]=4 [global]=4 [rollback]=2)
 mkdir gate
 # A version serves once its gate is open.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
-program='note() { echo $1 $ME $V >>/gate/ledger; }; trap "note down; exit" TERM
+program='note() { echo $1 $ME $V $SLOT >>/gate/ledger; }; trap "note down; exit" TERM; note waits
     until test -e /gate/$V; do sleep 0.1; done; note up; nc -ll -p 7 -e true & wait'
 
 serve() {
     docker service create -d --no-resolve-image --name "$1" -e 'ME={{.Service.Name}} {{.Node.Hostname}} {{.Task.ID}}' \
-        --mount "type=bind,src=$PWD/gate,dst=/gate" --stop-grace-period 1m -l shoal.readiness=tcp:7 -l shoal.readiness.timeout=20s \
+        -e 'SLOT={{.Task.Slot}}' --mount "type=bind,src=$PWD/gate,dst=/gate" \
+        --stop-grace-period 1m -l shoal.readiness=tcp:7 -l shoal.readiness.timeout=20s \
         --update-monitor 100ms --rollback-monitor 100ms "${@:2}" sh -c "$program"
 }
 # `prepare IMAGE 'FLAGS' 'UNDO'`: version 2 has this image and these flags. UNDO takes the flags back.
@@ -43,21 +44,28 @@ begin() {
 in_the_middle() { for name in "${services[@]}"; do soon has Starting docker service ps "$name" --format '{{.CurrentState}}'; done; }
 lose() { host kill "$1"; echo lost "$1" >>gate/ledger; }
 
-# `ledger SERVICE fewest` is the lowest number of serving tasks, with those of a lost node counted in.
-# `ledger SERVICE now` lists the version of each serving task.
+# `ledger SERVICE fewest` is the lowest number of serving tasks, with the places that were lost with a node counted in.
+# `ledger SERVICE waiting` is the number of tasks at their gate, and `ledger SERVICE now` lists the version of each serving task.
 ledger() {
     awk -v "name=$1" -v "ask=$2" '
         $1 == "begin" { begun = 1; fewest = count }
-        $1 == "lost" { for (id in node) if (node[id] == $2) { delete node[id]; excused++; count-- } }
-        # A global task has no other node to go to. Its place is also lost if the update had just emptied it on that very node,
-        # and it is excused only until that node serves again.
-        name == "global" && $2 == name && $1 == "down" { emptied = $3 }
-        name == "global" && $1 == "lost" { lost = $2; if (emptied == lost) excused = 1 }
-        name == "global" && $2 == name && $1 == "up" && $3 == lost { excused = 0 }
-        $2 == name && $1 == "up" && !($4 in node) { node[$4] = $3; version[$4] = $5; count++ }
-        $2 == name && $1 == "down" && $4 in node { delete node[$4]; count-- }
+        $2 == name { place[$4] = name == "global" ? $3 : $6 }
+        $2 == name && $1 == "waits" { waiting[$4] = $3 }
+        $2 == name && $1 != "waits" { delete waiting[$4] }
+        $2 == name && $1 == "up" && !($4 in node) { node[$4] = $3; version[$4] = $5; count++; serving[place[$4]]++ }
+        $2 == name && $1 == "down" && $4 in node { delete node[$4]; count--; serving[place[$4]]-- }
+        # An update does not wait for a place on a lost node, whether its task served there or had only just replaced the old one.
+        # The place is excused until it serves again.
+        $1 == "lost" {
+            for (id in node) if (node[id] == $2) { delete node[id]; count--; serving[place[id]]--; waiting[id] = $2 }
+            for (id in waiting) if (waiting[id] == $2 && !serving[place[id]] && !lost[place[id]]++) excused++
+        }
+        $2 == name && $1 == "up" && lost[place[$4]] { lost[place[$4]] = 0; excused-- }
         begun && count + excused < fewest { fewest = count + excused }
-        END { if (ask == "fewest") print fewest; else for (id in node) print version[id] }' gate/ledger
+        END {
+            for (id in waiting) waits++
+            if (ask == "fewest") print fewest; else if (ask == "waiting") print waits + 0; else for (id in node) print version[id]
+        }' gate/ledger
 }
 all_run() {
     for name in "${services[@]}"; do
@@ -79,6 +87,8 @@ finish() {
 dies() {
     prepare busybox
     begin; in_the_middle
+    for name in $updated; do soon is 1 ledger "$name" waiting; done
+    soon is 2 ledger rollback waiting
     lose "$1"
     touch gate/2
     ends completed rollback_completed
