@@ -102,7 +102,9 @@ fn spawn(seed: u64) -> Child {
 fn finish(seed: u64, child: Child) -> Result<String, String> {
     let output = child.wait_with_output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let line = text.lines().find(|line| line.starts_with(&format!("seed {seed}: ")));
+    // With only one thread, the test harness begins the same line with the test's name.
+    let start = format!("seed {seed}: ");
+    let line = text.lines().find_map(|line| line.get(line.find(&start)?..));
     match line {
         Some(line) if output.status.success() => Ok(line.to_owned()),
         _ => Err(text + &String::from_utf8_lossy(&output.stderr)),
