@@ -110,15 +110,7 @@ pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
 pub fn variables(input: &Input<'_>) -> Result<BTreeMap<String, String>> {
     let named = |path: &PathBuf| Named { path: joined(&input.dir, path), by: None };
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
-    let fill = Interpolation::new(Files::new(input.read), Rc::default());
-    let mut loader = Loader {
-        input,
-        fill,
-        including: Vec::new(),
-        bases: BTreeMap::new(),
-        env_paths: BTreeSet::new(),
-    };
-    loader.variables(&input.dir, &env_files, &input.variables)
+    Loader::new(input, Rc::default()).variables(&input.dir, &env_files, &input.variables)
 }
 
 fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
@@ -128,14 +120,7 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     };
     let files: Vec<_> = input.files.iter().map(named).collect();
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
-    let fill = Interpolation::new(Files::new(input.read), report.clone());
-    let mut loader = Loader {
-        input,
-        fill,
-        including: Vec::new(),
-        bases: BTreeMap::new(),
-        env_paths: BTreeSet::new(),
-    };
+    let mut loader = Loader::new(input, report.clone());
     let mut root = loader.project(&files, None, &env_files, &input.variables)?;
     let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
     let profiles: Vec<&str> = match input.profiles {
@@ -177,7 +162,17 @@ struct Loader<'a, 'b> {
     env_paths: BTreeSet<PathBuf>,
 }
 
-impl Loader<'_, '_> {
+impl<'a, 'b> Loader<'a, 'b> {
+    fn new(input: &'b Input<'a>, report: Rc<Report>) -> Self {
+        Self {
+            input,
+            fill: Interpolation::new(Files::new(input.read), report),
+            including: Vec::new(),
+            bases: BTreeMap::new(),
+            env_paths: BTreeSet::new(),
+        }
+    }
+
     /// Merges files, each with those that it includes. Paths in all of them start at `dir`, or else at the first file.
     fn project(
         &mut self,
