@@ -118,6 +118,20 @@ fn a_task_that_flaps_does_not_start_the_delay_anew() {
 }
 
 #[test]
+fn a_crash_after_the_monitor_window_does_not_cut_the_delay_short() {
+    let mut world = World::new();
+    let updated = |world: &World| world.running().filter(|task| task.spec_version == 2).count();
+    play(&mut world, "node a, service web 3 update-delay=20, update web, wait 6");
+    let new = world.running().find(|task| task.spec_version == 2).cloned().unwrap();
+    let status = Box::new(TaskStatus { restarts: 1, at: world.wall(), ..new.status.clone() });
+    world.apply(vec![StoreAction::SetTaskStatus { task_id: new.id, status }]);
+    play(&mut world, "wait 13");
+    assert_eq!(updated(&world), 1, "{}", world.show());
+    play(&mut world, "wait 2");
+    assert_eq!(updated(&world), 2, "{}", world.show());
+}
+
+#[test]
 fn an_interrupted_update_keeps_the_task_that_has_proved_itself() {
     check(
         "node a

@@ -19,7 +19,7 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
 use shoal_model::survey::Score;
-use shoal_model::{Service, ServiceSpec, TaskState};
+use shoal_model::{Service, ServiceSpec, Task, TaskState, Timestamp};
 use std::time::Duration;
 
 /// The most blocked places that an update skips. If more are blocked, the spec is the likely cause, and further
@@ -193,16 +193,28 @@ fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
 /// The rest of `--update-delay` after the last batch.
 fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let delay = Duration::from_nanos(inputs.service.rollout().delay_ns);
-    // A task that crashes or flaps again and again must not restart the delay each time.
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
-    let started = started.filter_map(|step| step.new).filter(|task| task.status.restarts == 0);
-    let started = started.filter(|task| !task.status.has_flapped());
-    // A rollback keeps the tasks that the update had not reached. They are no batch that it has to wait for.
-    let started = started.filter(|task| task.spec_version >= inputs.service.spec_version);
-    let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
-    let last = started.chain(failed).map(|task| task.meta.updated_at).max()?;
+    let started = started.filter_map(|step| {
+        // A rollback keeps the tasks that the update had not reached. They are no batch that it has to wait for.
+        let new = step.new.filter(|task| task.spec_version >= inputs.service.spec_version)?;
+        Some(took_over_at(step, new))
+    });
+    let failed = progress.steps.iter().filter_map(|step| step.failures.first());
+    let last = started.chain(failed.map(|task| task.meta.updated_at)).max()?;
     let passed = inputs.now.wall.since(last);
     (passed < delay).then(|| delay - passed)
+}
+
+/// When `new` began to serve in its place.
+///
+/// The record of a task that crashes or flaps changes each time. That must neither restart the delay nor end it, so for such a
+/// task the end of its predecessor counts.
+fn took_over_at(step: &Step<'_>, new: &Task) -> Timestamp {
+    if new.status.restarts == 0 && !new.status.has_flapped() {
+        return new.meta.updated_at;
+    }
+    let replaced = step.tasks.tasks.iter().filter(|task| !is_wanted(task));
+    replaced.map(|task| task.meta.updated_at).fold(new.meta.created_at, Ord::max)
 }
 
 /// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still starting.
