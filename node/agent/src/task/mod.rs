@@ -1,12 +1,17 @@
 //! The loop that drives one task: it observes the task's state, takes the next step, and repeats.
+//!
+//! The steps themselves are in `start`, `follow` and `exit`.
+
+mod exit;
+mod follow;
+mod start;
 
 use crate::clock::AgentClock;
 use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
-use crate::repair::{End, GOOD_RUN, History, Verdict};
+use crate::repair::{End, History, Verdict};
 use crate::reports::Reports;
-use crate::route_ports::RoutePorts;
-use crate::runs::{cause, describe, served_since};
+use crate::runs::served_since;
 use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
 };
@@ -15,8 +20,8 @@ use shoal_backoff::Backoff;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::spec::{OnPartition, RestartCondition};
-use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord};
-use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use shoal_model::task::EXITS_KEPT_MAX;
+use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,20 +37,6 @@ const WITHHELD_PERIOD: Duration = Duration::from_millis(250);
 
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
-
-/// How long a replacement without a probe or health check stays out of rotation while it listens on no port.
-/// A program that never listens costs each batch of an update this time.
-const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a long pull reports less often.
-const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
-const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
-
-/// The reason of an exit that fencing caused.
-const FENCED: &str = "stopped because this node lost contact with the managers";
-
-/// The reason of an exit that happened because the machine or its daemon shut down.
-const REBOOTED: &str = "interrupted by a restart of its node";
 
 /// The latest assignment from the managers.
 #[derive(Debug, Clone)]
@@ -393,348 +384,6 @@ impl Driver {
         }
     }
 
-    async fn prepare(&mut self, task: &Arc<Task>) -> Result<bool, RuntimeError> {
-        self.report(TaskState::Preparing, "preparing", None);
-        let runtime = Arc::clone(&self.shared.runtime);
-        let task = Arc::clone(task);
-        let auth = self.assignment.borrow().registry_auth.clone();
-        let prepared = runtime.prepare(&task, auth.as_ref());
-        tokio::pin!(prepared);
-        let began = Instant::now();
-        let mut pulled_bytes = runtime.pulled_bytes();
-        loop {
-            let period =
-                (began.elapsed() / 4).clamp(PULL_REPORT_PERIOD_MIN, PULL_REPORT_PERIOD_MAX);
-            tokio::select! {
-                () = tokio::time::sleep(period) => {
-                    let before = std::mem::replace(&mut pulled_bytes, runtime.pulled_bytes());
-                    self.status.pulled_bytes += pulled_bytes.saturating_sub(before);
-                    self.publish();
-                }
-                result = &mut prepared => {
-                    result?;
-                    self.report(TaskState::Ready, "prepared", None);
-                    return Ok(true);
-                }
-                changed = self.assignment.changed() => {
-                    if changed.is_err() {
-                        return Ok(false);
-                    }
-                    let wanted = self.assignment.borrow().wanted();
-                    if !matches!(wanted, Wanted::Ready | Wanted::Running) {
-                        return Ok(true);
-                    }
-                }
-            }
-        }
-    }
-
-    async fn create(&mut self, task: &Task) -> Result<(), RuntimeError> {
-        self.report(TaskState::Starting, "starting", None);
-        let _permit = self.shared.starts.acquire().await;
-        let deadline = (task.on_partition == OnPartition::Stop)
-            .then(|| self.shared.lease.deadline())
-            .flatten();
-        let mut task = task.clone();
-        // Once the task has run, its volumes hold data. One may be missing after a reboot, if its disk is not mounted.
-        let has_run = self.status.state == TaskState::Running;
-        task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
-        let id = self.shared.runtime.create(&task, self.made, deadline).await?;
-        self.made = self.made.saturating_add(1);
-        let state = HeldState::Created;
-        self.held = Some(Held { id, state });
-        Ok(())
-    }
-
-    async fn start(&mut self, task: &Task) -> Result<(), RuntimeError> {
-        let Some(id) = self.held.as_ref().map(|held| held.id) else {
-            return Ok(());
-        };
-        if task.one_off.is_some() {
-            // Its client needs the container's id to start it.
-            self.status.container = Some(Running::unchecked(0).status(id));
-        }
-        let permit = self.shared.starts.acquire().await;
-        if task.on_partition == OnPartition::Stop {
-            // Making the container, and the wait for this permit, may have outlived the deadline that it was made with.
-            match self.shared.lease.deadline() {
-                Some(deadline) if self.has_lease(task) => {
-                    self.shared.runtime.renew(id, deadline).await?;
-                }
-                // The next iteration waits for a lease.
-                Some(_) | None => return Ok(()),
-            }
-        }
-        let running = self.shared.runtime.start(id).await?;
-        drop(permit);
-        let is_probed = task.spec.readiness.is_some() || !task.route_ports.is_empty();
-        let is_unchecked = running.health == Health::Unchecked && !is_probed;
-        if is_unchecked && task.needs_network() && self.has_clients(task) {
-            // Other nodes learn of a task faster than most programs open their port.
-            let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
-            self.shared.leased(task, id, listening).await;
-        }
-        self.status.err.clear();
-        self.hold_running(id, running, Some(Instant::now()));
-        let is_first = self.status.state < TaskState::Running;
-        self.report(TaskState::Running, if is_first { "started" } else { "restarted" }, None);
-        Ok(())
-    }
-
-    /// Whether clients are likely to connect as soon as the task is in rotation.
-    fn has_clients(&self, task: &Task) -> bool {
-        let last_exit = self.status.exits.last();
-        let was_interrupted = last_exit.is_some_and(|exit| exit.cause == ExitCause::Interrupted);
-        self.is_monitored(task) || self.was_standby || was_interrupted
-    }
-
-    fn hold_running(&mut self, id: ContainerId, running: Running, since: Option<Instant>) {
-        // A new daemon has no probe results yet, so the task stays in rotation until a probe fails.
-        let was_ready = self.status.ready
-            && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
-        let task = Arc::clone(&self.assignment.borrow().task);
-        let assignment = self.assignment.clone();
-        let current = Box::new(move || assignment.borrow().task.route_ports.clone());
-        let ports = RoutePorts { current, needs_all: self.is_monitored(&task) };
-        self.probes = Some(Probes::start(&self.shared.runtime, &task.spec, id, was_ready, ports));
-        self.status.container = Some(running.status(id));
-        self.status.ports.clone_from(&running.ports);
-        self.status.nested_volumes.clone_from(&running.nested_volumes);
-        self.judge_readiness(&task.spec, running.health, was_ready);
-        let state = HeldState::Running { running, since };
-        self.held = Some(Held { id, state });
-    }
-
-    /// Sets the task's readiness from its readiness probe or its health check, and from the ports of its routes.
-    fn judge_readiness(&mut self, spec: &TaskSpec, health: Health, was_ready: bool) {
-        let conclusion = self.probes.as_ref().map(Probes::conclusion).unwrap_or_default();
-        let unready = conclusion.why_unready(spec, health, was_ready);
-        self.status.awaits_port = unready.is_none() && conclusion.closed_port.is_some();
-        let unready = unready.or(conclusion.closed_port);
-        self.status.ready = unready.is_none();
-        match unready {
-            Some(reason) if reason.is_empty() => {}
-            Some(reason) => {
-                self.status.err = format!("not ready: {reason}");
-                self.unready = Some(reason);
-            }
-            None => {
-                self.forget_unreadiness();
-                self.served_since.get_or_insert_with(Instant::now);
-            }
-        }
-    }
-
-    fn forget_unreadiness(&mut self) {
-        self.status.awaits_port = false;
-        if self.unready.take().is_some() {
-            self.status.err.clear();
-        }
-    }
-
-    /// Whether an update is watching the task, which it does until the task has served for the monitor window.
-    fn is_monitored(&self, task: &Task) -> bool {
-        task.monitor_ns
-            .filter(|_| !self.is_past_window)
-            .map(Duration::from_nanos)
-            .is_some_and(|window| self.served_since.is_none_or(|since| since.elapsed() < window))
-    }
-
-    /// Waits for the running container's end, a change of its health, a probe's conclusion, a new assignment.
-    async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
-        let (Some(Held { id, state: HeldState::Running { running, .. } }), Some(probes)) =
-            (&mut self.held, &mut self.probes)
-        else {
-            return Ok(self.assignment.changed().await.is_ok());
-        };
-        let id = *id;
-        let shared = Arc::clone(&self.shared);
-        // The liveness probe decides, or else the health check.
-        let dead = match task.spec.liveness {
-            Some(_) => probes.conclusion().dead.map(|why| format!("liveness probe failed: {why}")),
-            None => (running.health == Health::Unhealthy).then(|| "unhealthy".to_owned()),
-        };
-        if let Some(reason) = dead {
-            return self.give_up(task, id, reason).await;
-        }
-        let known = running.health;
-        let change = tokio::select! {
-            change = shared.leased(task, id, shared.runtime.changed(id, known)) => change?,
-            () = probes.changed() => ContainerChange::Health(known),
-            changed = self.assignment.changed() => return Ok(changed.is_ok()),
-        };
-        match change {
-            ContainerChange::Exited(exit) => self.ended(task, exit),
-            ContainerChange::Health(health) => {
-                running.health = health;
-                let was_ready = self.status.ready;
-                self.judge_readiness(&task.spec, health, was_ready);
-                if self.status.ready == was_ready {
-                    self.publish();
-                } else if was_ready && self.is_monitored(task) {
-                    // Without probes, the health check has failed, and the next iteration stops the container.
-                    if task.spec.probes().next().is_some() {
-                        let why = self.unready.as_deref().unwrap_or_default();
-                        let reason = format!("lost readiness during the update: {why}");
-                        return self.give_up(task, id, reason).await;
-                    }
-                    self.publish();
-                } else {
-                    let message = match (was_ready, self.status.has_flapped()) {
-                        (true, _) => TaskStatus::UNREADY,
-                        (false, true) => TaskStatus::READY_AGAIN,
-                        (false, false) => "started",
-                    };
-                    self.report(TaskState::Running, message, None);
-                }
-            }
-        }
-        Ok(true)
-    }
-
-    /// Stops the running container, which then counts as failed.
-    async fn give_up(
-        &mut self,
-        task: &Task,
-        id: ContainerId,
-        reason: String,
-    ) -> Result<bool, RuntimeError> {
-        warn!(task_id = %self.id, quote = reason, "task is unhealthy; stopping it");
-        self.status.ready = false;
-        self.publish();
-        let exit = self.shared.stop(task, id).await?;
-        self.ended(task, Exit { reason, ..exit });
-        Ok(true)
-    }
-
-    /// Handles an exit that the managers did not ask for.
-    fn ended(&mut self, task: &Task, exit: Exit) {
-        self.judge_exit(task, exit, false);
-    }
-
-    fn judge_exit(&mut self, task: &Task, mut exit: Exit, rebooted: bool) {
-        let Some(Held { id, state: HeldState::Running { since, .. } }) = &self.held else {
-            return;
-        };
-        let now = self.shared.clock.now();
-        if exit.at == Timestamp::default() {
-            exit.at = now;
-        }
-        // A new agent has no lease yet, so a missing lease alone does not show that fencing ended the container.
-        let lost_lease = exit.interrupted && !self.has_lease(task);
-        let excuse = match (exit.fenced, rebooted, lost_lease) {
-            (true, _, _) | (false, false, true) => Some(FENCED),
-            (false, true, _) => Some(REBOOTED),
-            (false, false, false) => None,
-        };
-        if let Some(excuse) = excuse {
-            excuse.clone_into(&mut exit.reason);
-        }
-        let end = End {
-            success: exit.exit_code == 0 && exit.reason.is_empty(),
-            ran_for: since.map_or(GOOD_RUN, |since| since.elapsed()),
-            at: exit.at,
-            monitored: self.is_monitored(task),
-            excused: excuse.is_some(),
-        };
-        let verdict = self.history.judge(&task.spec.restart, &end);
-        let wait = match verdict {
-            Verdict::Restart(wait) => wait,
-            Verdict::End(_) => Duration::ZERO,
-        };
-        let id = *id;
-        self.note_exit(task, id, &exit, &end);
-        self.held = Some(Held {
-            id,
-            state: HeldState::Exited { end, verdict, restart_at: Instant::now() + wait },
-        });
-        info!(task_id = %self.id, exit_code = exit.exit_code, ?verdict, "task container exited");
-        self.publish();
-    }
-
-    fn note_exit(&mut self, task: &Task, id: ContainerId, exit: &Exit, end: &End) {
-        self.probes = None;
-        self.forget_unreadiness();
-        self.status.ready = false;
-        self.status.container = Some(exit.status(id));
-        // A restarted daemon also finds exits that are recorded already, or that the managers asked for.
-        let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
-        if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
-            return;
-        }
-        let reason = describe(exit);
-        if !end.success {
-            self.status.err.clone_from(&reason);
-        }
-        if self.status.exits.len() >= EXITS_KEPT_MAX {
-            self.status.exits.remove(0);
-        }
-        self.status.exits.push(ExitRecord {
-            container_id: Some(id),
-            at: exit.at,
-            exit_code: exit.exit_code,
-            reason,
-            cause: cause(exit, end),
-        });
-    }
-
-    async fn replace(&mut self) -> Result<bool, RuntimeError> {
-        let Some(Held { id, state: HeldState::Exited { end, restart_at, .. } }) = &self.held else {
-            return Ok(true);
-        };
-        let id = *id;
-        let end = *end;
-        let restart_at = *restart_at;
-        if Instant::now() < restart_at {
-            self.report(self.status.state, "waiting to restart", None);
-            return Ok(self.pause(restart_at).await);
-        }
-        self.trim_previous(EXITS_KEPT_MAX - 1).await?;
-        self.previous.push_back(id);
-        self.held = None;
-        self.history.restarted(&end);
-        self.status.restarts = self.status.restarts.saturating_add(1);
-        self.report(self.status.state, "restarting", None);
-        Ok(true)
-    }
-
-    /// Stops the container because the managers want it stopped.
-    async fn stop(&mut self, task: &Task) -> Result<(), RuntimeError> {
-        let Some(id) = self.held.as_ref().map(|held| held.id) else {
-            return Ok(());
-        };
-        self.status.ready = false;
-        self.publish();
-        self.probes = None;
-        let exit = self.shared.stop(task, id).await?;
-        self.status.container = Some(exit.status(id));
-        let end =
-            End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
-        let verdict = self.history.judge(&task.spec.restart, &end);
-        let restart_at = Instant::now();
-        let state = HeldState::Exited { end, verdict, restart_at };
-        self.held = Some(Held { id, state });
-        Ok(())
-    }
-
-    async fn remove(&mut self) -> Result<(), RuntimeError> {
-        let runtime = &self.shared.runtime;
-        if let Some(held) = &self.held {
-            runtime.remove(held.id).await?;
-            self.held = None;
-        }
-        self.trim_previous(0).await
-    }
-
-    /// Removes the oldest of the earlier containers until `kept` are left.
-    async fn trim_previous(&mut self, kept: usize) -> Result<(), RuntimeError> {
-        while let Some(&oldest) = self.previous.front().filter(|_| self.previous.len() > kept) {
-            self.shared.runtime.remove(oldest).await?;
-            self.previous.pop_front();
-        }
-        Ok(())
-    }
-
     async fn failed(&mut self, action: Action, task: &Task, err: RuntimeError) {
         if let RuntimeError::Withheld { reason } = &err {
             if self.status.message != *reason {
@@ -772,26 +421,5 @@ impl Driver {
                 self.pause(Instant::now() + delay).await;
             }
         }
-    }
-
-    /// Handles a program that can't be started. The first start fails the task, and later ones follow the restart
-    /// policy.
-    fn start_failed(&mut self, task: &Task, exit_code: i32, reason: String) {
-        if self.status.state < TaskState::Running {
-            self.report(TaskState::Failed, "could not be started", Some(reason));
-            return;
-        }
-        let Some(id) = self.held.as_ref().map(|held| held.id) else {
-            self.report(TaskState::Failed, "could not be restarted", Some(reason));
-            return;
-        };
-        let running = Running::unchecked(0);
-        let since = Some(Instant::now());
-        self.held = Some(Held { id, state: HeldState::Running { running, since } });
-        let at = self.shared.clock.now();
-        // The lease may have run out during the start.
-        let exit =
-            Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
-        self.ended(task, exit);
     }
 }

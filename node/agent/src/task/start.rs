@@ -1,0 +1,137 @@
+//! The steps that bring a task up: its image, its container, and the start of its program.
+
+use super::{Driver, Held, HeldState};
+use crate::runtime::{Exit, Health, Running, RuntimeError};
+use crate::step::Wanted;
+use shoal_model::spec::OnPartition;
+use shoal_model::task::ExitCause;
+use shoal_model::{Task, TaskState};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a replacement without a probe or health check stays out of rotation while it listens on no port.
+/// A program that never listens costs each batch of an update this time.
+const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a long pull reports less often.
+const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
+const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
+
+impl Driver {
+    pub(super) async fn prepare(&mut self, task: &Arc<Task>) -> Result<bool, RuntimeError> {
+        self.report(TaskState::Preparing, "preparing", None);
+        let runtime = Arc::clone(&self.shared.runtime);
+        let task = Arc::clone(task);
+        let auth = self.assignment.borrow().registry_auth.clone();
+        let prepared = runtime.prepare(&task, auth.as_ref());
+        tokio::pin!(prepared);
+        let began = Instant::now();
+        let mut pulled_bytes = runtime.pulled_bytes();
+        loop {
+            let period =
+                (began.elapsed() / 4).clamp(PULL_REPORT_PERIOD_MIN, PULL_REPORT_PERIOD_MAX);
+            tokio::select! {
+                () = tokio::time::sleep(period) => {
+                    let before = std::mem::replace(&mut pulled_bytes, runtime.pulled_bytes());
+                    self.status.pulled_bytes += pulled_bytes.saturating_sub(before);
+                    self.publish();
+                }
+                result = &mut prepared => {
+                    result?;
+                    self.report(TaskState::Ready, "prepared", None);
+                    return Ok(true);
+                }
+                changed = self.assignment.changed() => {
+                    if changed.is_err() {
+                        return Ok(false);
+                    }
+                    let wanted = self.assignment.borrow().wanted();
+                    if !matches!(wanted, Wanted::Ready | Wanted::Running) {
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) async fn create(&mut self, task: &Task) -> Result<(), RuntimeError> {
+        self.report(TaskState::Starting, "starting", None);
+        let _permit = self.shared.starts.acquire().await;
+        let deadline = (task.on_partition == OnPartition::Stop)
+            .then(|| self.shared.lease.deadline())
+            .flatten();
+        let mut task = task.clone();
+        // Once the task has run, its volumes hold data. One may be missing after a reboot, if its disk is not mounted.
+        let has_run = self.status.state == TaskState::Running;
+        task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
+        let id = self.shared.runtime.create(&task, self.made, deadline).await?;
+        self.made = self.made.saturating_add(1);
+        let state = HeldState::Created;
+        self.held = Some(Held { id, state });
+        Ok(())
+    }
+
+    pub(super) async fn start(&mut self, task: &Task) -> Result<(), RuntimeError> {
+        let Some(id) = self.held.as_ref().map(|held| held.id) else {
+            return Ok(());
+        };
+        if task.one_off.is_some() {
+            // Its client needs the container's id to start it.
+            self.status.container = Some(Running::unchecked(0).status(id));
+        }
+        let permit = self.shared.starts.acquire().await;
+        if task.on_partition == OnPartition::Stop {
+            // Making the container, and the wait for this permit, may have outlived the deadline that it was made with.
+            match self.shared.lease.deadline() {
+                Some(deadline) if self.has_lease(task) => {
+                    self.shared.runtime.renew(id, deadline).await?;
+                }
+                // The next iteration waits for a lease.
+                Some(_) | None => return Ok(()),
+            }
+        }
+        let running = self.shared.runtime.start(id).await?;
+        drop(permit);
+        let is_probed = task.spec.readiness.is_some() || !task.route_ports.is_empty();
+        let is_unchecked = running.health == Health::Unchecked && !is_probed;
+        if is_unchecked && task.needs_network() && self.has_clients(task) {
+            // Other nodes learn of a task faster than most programs open their port.
+            let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
+            self.shared.leased(task, id, listening).await;
+        }
+        self.status.err.clear();
+        self.hold_running(id, running, Some(Instant::now()));
+        let is_first = self.status.state < TaskState::Running;
+        self.report(TaskState::Running, if is_first { "started" } else { "restarted" }, None);
+        Ok(())
+    }
+
+    /// Whether clients are likely to connect as soon as the task is in rotation.
+    fn has_clients(&self, task: &Task) -> bool {
+        let last_exit = self.status.exits.last();
+        let was_interrupted = last_exit.is_some_and(|exit| exit.cause == ExitCause::Interrupted);
+        self.is_monitored(task) || self.was_standby || was_interrupted
+    }
+
+    /// Handles a program that can't be started. The first start fails the task, and later ones follow the restart
+    /// policy.
+    pub(super) fn start_failed(&mut self, task: &Task, exit_code: i32, reason: String) {
+        if self.status.state < TaskState::Running {
+            self.report(TaskState::Failed, "could not be started", Some(reason));
+            return;
+        }
+        let Some(id) = self.held.as_ref().map(|held| held.id) else {
+            self.report(TaskState::Failed, "could not be restarted", Some(reason));
+            return;
+        };
+        let running = Running::unchecked(0);
+        let since = Some(Instant::now());
+        self.held = Some(Held { id, state: HeldState::Running { running, since } });
+        let at = self.shared.clock.now();
+        // The lease may have run out during the start.
+        let exit =
+            Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
+        self.ended(task, exit);
+    }
+}
