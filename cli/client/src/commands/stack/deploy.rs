@@ -5,7 +5,7 @@ use super::objects::warn;
 use super::{builds, exposure, images, release, rights, summary, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
-use crate::commands::{print, registry};
+use crate::commands::{print, registry, swarm};
 use crate::error::{CliError, Result};
 use crate::spec::parse;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
@@ -69,21 +69,17 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     summary::show(client, &name, &outcome, &args.wait).await
 }
 
-/// A daemon of 0.1.0 refuses the fields that it does not know, and has no code for that. It gets a version without a name.
+/// A manager of 0.1.0 refuses the fields that it does not know, so it gets a version without a name.
 async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result<Deployed> {
-    let is_about_name = |message: &str| {
-        ["`Release`", "`BuildLog`"]
-            .iter()
-            .any(|field| message.contains(&format!("unknown field {field}")))
-    };
-    match client.v1(&DEPLOY, &[name]).body(&request).send().await {
-        Err(CliError::Daemon { message, .. }) if is_about_name(&message) => {
-            request.release = Default::default();
-            request.build_log.clear();
-            client.v1(&DEPLOY, &[name]).body(&request).send().await
-        }
-        answer => answer,
+    let answer = client.v1(&DEPLOY, &[name]).body(&request).send().await;
+    let is_refused =
+        matches!(answer, Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. }));
+    if !is_refused || !swarm::is_old_manager(client).await.unwrap_or(false) {
+        return answer;
     }
+    request.release = Default::default();
+    request.build_log.clear();
+    client.v1(&DEPLOY, &[name]).body(&request).send().await
 }
 
 /// Does what `x-promote-after` would do on each service that may get a canary.

@@ -4,7 +4,7 @@ use super::follow::{self, how_to_cancel, interruptible, new_id};
 use crate::archive;
 use crate::args::volume::{BackupsArgs, ChoiceFlags, FetchArgs, Prefer, RestoreArgs};
 use crate::client::{Client, protocol};
-use crate::commands::print;
+use crate::commands::{print, swarm};
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, volumes};
@@ -43,6 +43,12 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
         volume: args.volume.clone(),
         node: args.node.clone(),
     };
+    let is_old = swarm::is_old_manager(client).await?;
+    if is_old && query.from.is_none() {
+        return Err(CliError::refused(
+            "the daemon is too old to find the volume's repository: upgrade it, or name the repository with --from",
+        ));
+    }
     let listed = client.v1(&BACKUPS, &[]).query(&query).send().await?;
     let now: Timestamp = SystemTime::now().into();
     let rows = list::rows(listed.iter().map(|it| {
@@ -52,7 +58,8 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
             "Time": volumes::local(&it.at),
             "Age": human::parse(&it.at).map(|at| volumes::age(now.since(at).as_secs())),
             "Host": it.host,
-            "Standing": word(&it.standing),
+            // A manager of 0.1.0 does not say what it knows about a backup.
+            "Standing": if is_old { String::new() } else { word(&it.standing) },
             "With": it.with.join(","),
             "Instant": it.instant.as_deref().unwrap_or_default(),
         })
