@@ -124,6 +124,19 @@ deploy --plan
 no_match dockerignore "$said"
 refused 'canary <PERCENT>' shoal deploy --promote-after 1m
 
+# `service_healthy` needs a health check, which the image may have.
+awaited() {
+    echo "services: {db: {$1}, app: {image: busybox, depends_on: {db: {condition: service_healthy}}}}" >compose.yaml
+    deploy --plan
+}
+awaited 'image: busybox'
+has 'service `leaky_db` has no health check, so `leaky_app` waits only until its container runs' cat "$said"
+awaited 'image: busybox, healthcheck: {test: "true"}'
+no_match 'no health check' "$said"
+printf 'FROM busybox\nHEALTHCHECK CMD true\n' | shoal build -q -t checked -
+awaited 'image: checked'
+no_match 'no health check' "$said"
+
 # A crash between two batches of an update is named, and not only the delay.
 shoal svc create --name worker --replicas 3 -e 'SLOT={{.Task.Slot}}' --stop-signal SIGKILL \
     --update-parallelism 2 --update-monitor 100ms --update-delay 5m busybox sleep 1000

@@ -2,7 +2,7 @@
 
 use super::files::{self, Loaded};
 use super::objects::warn;
-use super::{builds, exposure, images, release, rights, summary, watch};
+use super::{builds, exposure, images, readiness, release, rights, summary, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry, swarm};
@@ -53,6 +53,7 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
         (release, builds::run(client, args, &due).await?)
     };
     let built = images::Built { images: builds::images(&due), is_planned: options.plan };
+    readiness::warnings(client, &stack.services, &built).await.iter().for_each(warn);
     // The user's credentials may always be sent to the daemon that this client talks to.
     let credentials = |image: &str| registry::credentials(image).unwrap_or_default();
     images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built, credentials)

@@ -13,6 +13,7 @@ mod files;
 mod images;
 mod objects;
 mod outcome;
+mod readiness;
 mod release;
 mod remove;
 mod rights;

@@ -1,0 +1,53 @@
+//! Finds the services that others wait for with `service_healthy`, although nothing tells when they are ready.
+
+use super::images::Built;
+use crate::client::Client;
+use shoal_compose::{Condition, Service};
+use shoal_wire::docker::image::ImageInspect;
+
+/// One warning for each such service. In a plan, one whose image is yet to be built gets none.
+pub(super) async fn warnings(client: &Client, services: &[Service], built: &Built) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for awaited in services.iter().filter(|service| !declares_readiness(service)) {
+        let Some(waiting) = services.iter().find(|other| awaits_health(other, awaited)) else {
+            continue;
+        };
+        if built.is_planned && built.images.contains(awaited.image()) {
+            continue;
+        }
+        let proviso = match image_has_check(client, awaited.image()).await {
+            Some(true) => continue,
+            Some(false) => "",
+            None => "unless its image has one, ",
+        };
+        warnings.push(format!(
+            "{}: service `{}` has no health check, so {proviso}`{}` waits only until its container runs: give it a \
+             `healthcheck`",
+            awaited.place, awaited.name, waiting.name
+        ));
+    }
+    warnings
+}
+
+fn awaits_health(waiting: &Service, awaited: &Service) -> bool {
+    let mut dependencies = waiting.dependencies.iter();
+    dependencies.any(|on| on.service == awaited.name && on.condition == Condition::Healthy)
+}
+
+/// A job is waited for until it completes, and a service with a route until its port is open. A `healthcheck` without a
+/// test counts, since it can only be meant for the image's.
+fn declares_readiness(service: &Service) -> bool {
+    let spec = &service.spec;
+    spec.task_template.container_spec.healthcheck.is_some()
+        || spec.shoal.readiness.check.is_some()
+        || !spec.shoal.routes.is_empty()
+        || spec.mode.replicated_job.is_some()
+        || spec.mode.global_job.is_some()
+}
+
+/// `None` if the daemon does not have the image.
+async fn image_has_check(client: &Client, image: &str) -> Option<bool> {
+    let found: ImageInspect = client.get(&["images", image, "json"]).json().await.ok()?;
+    let kind = found.config.get("Healthcheck").and_then(|check| check["Test"][0].as_str());
+    Some(kind.is_some_and(|kind| kind != "NONE"))
+}
