@@ -14,6 +14,7 @@
 //! cargo xtask bench spread [shoal|swarm] [MB]  an image from a registry to eight hosts, behind links of 100 Mbit/s
 //! cargo xtask bench stack [TIMES]       10 services with 30 replicas from a Compose file; beside Swarm if dockerd is installed
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
+//! cargo xtask bench release [shoal|swarm] [TIMES]  from a changed line of a small site to its new answer
 //! cargo xtask bench lookups [SERVICES]  one of 3,000 services by its name, and the list of all
 //! cargo xtask bench agents [AGENTS]     5,000 agents with 150,000 tasks but no containers; then the leader is killed
 //! cargo xtask bench idle [five|growing] CPU time of five idle nodes beside Swarm's, and of each of 5, 15 and 30
@@ -90,6 +91,7 @@ async fn main() -> Result<()> {
         "spread" => spread::measure(part, times).await?,
         "stack" => stack::measure(times).await?,
         "updates" => overlay::updates::measure(part, times).await?,
+        "release" => overlay::release::measure(part, times).await?,
         "lookups" => lookups::measure(times).await?,
         "agents" => agents::measure(times).await?,
         "idle" => idle::measure(part).await?,

@@ -2,6 +2,7 @@
 
 mod place;
 mod polite;
+pub(crate) mod release;
 mod requests;
 mod rolling;
 mod routes;

@@ -1,0 +1,173 @@
+//! The time from a changed line to the new answer, on one server: `shoal deploy`, and Docker's `build` and `service update`.
+//!
+//! Neither side gets a setting beyond the way in for visitors, which is a route or a published port. One visitor asks all
+//! the time, over plain HTTP, because Swarm has no proxy.
+
+use super::place::Place;
+use crate::api::until;
+use crate::busybox::busybox_root;
+use crate::figures::record_time;
+use crate::hosts::{Hosts, IMAGE};
+use crate::series::Series;
+use anyhow::{Context as _, Result, anyhow, ensure};
+use shoal_playground::Host;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// Medians are of this many releases after one that is not counted.
+const TIMES: usize = 5;
+/// Between two requests of the visitor.
+const PAUSE: Duration = Duration::from_millis(20);
+/// A request that takes longer has failed.
+const REQUEST_MAX: Duration = Duration::from_secs(1);
+
+/// The server ends at its stop signal, so that nobody waits for a grace period.
+const DOCKERFILE: &str = r#"FROM busybox:latest
+RUN mkdir /www && seq 1000 >/www/dependencies
+COPY page .
+RUN cp page /www/index.html
+CMD ["sh", "-c", "trap exit TERM; httpd -f -p 80 -h /www & wait"]
+"#;
+const COMPOSE_FILE: &str = r#"services:
+  web:
+    build: .
+    x-routes: ["shop.localhost:80,tls=off"]
+"#;
+/// Gets the socket, the folder and the number of the release. The port is the host's own: Swarm's mesh needs IPVS in the kernel.
+const SWARM_RELEASE: &str = r#"export DOCKER_HOST="unix://$0" DOCKER_BUILDKIT=1
+    image=$(docker build -q "$1")
+    if [ "$2" = 0 ]; then
+        docker service create -q --no-resolve-image --name web -p mode=host,published=80,target=80 "$image"
+    else
+        docker service update -q --no-resolve-image --image "$image" web
+    fi"#;
+
+/// What the visitor has seen of one release.
+#[derive(Default)]
+struct Visits {
+    first_new_answer: Option<Instant>,
+    sent: usize,
+    failed: usize,
+}
+
+/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is installed.
+pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
+    println!("min / median / max; one node; a request every {PAUSE:?}");
+    for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
+    {
+        if name == "shoal" || Path::new("/usr/sbin/dockerd").exists() {
+            let mut hosts = Hosts::start(1, 0).await?;
+            let outcome = on_server(&mut hosts, name, times.unwrap_or(TIMES)).await;
+            hosts.finish(outcome).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn on_server(hosts: &mut Hosts, name: &str, times: usize) -> Result<()> {
+    let folder = hosts.host("manager1")?.dir.join("shop");
+    std::fs::create_dir(&folder)?;
+    std::fs::write(folder.join("Dockerfile"), DOCKERFILE)?;
+    std::fs::write(folder.join("compose.yaml"), COMPOSE_FILE)?;
+    if name == "shoal" {
+        hosts.join().await?;
+        let host = hosts.host("manager1")?;
+        let file = folder.join("compose.yaml").display().to_string();
+        let deploy =
+            async |_: usize| anyhow::Ok(host.shoal(["deploy", "-c", &file]).await.map(drop)?);
+        return repeat(host, &folder, name, times, deploy).await;
+    }
+    let api = hosts.become_swarm(1, "127.0.0.0/8").await?;
+    let host = hosts.host("manager1")?;
+    let archive = host.dir.join("busybox.tar");
+    std::fs::write(&archive, busybox_root())?;
+    let [socket, archive, context] =
+        [api.socket(), archive.as_path(), folder.as_path()].map(|path| path.display().to_string());
+    host.run(["docker", "-H", &format!("unix://{socket}"), "import", &archive, IMAGE]).await?;
+    let update = async |number: usize| {
+        let number = number.to_string();
+        anyhow::Ok(
+            host.run(["sh", "-ec", SWARM_RELEASE, &socket, &context, &number]).await.map(drop)?,
+        )
+    };
+    repeat(host, &folder, name, times, update).await
+}
+
+/// `release` gets the number of the release, of which 0 is the first, and returns when its commands have ended.
+async fn repeat(
+    host: &Host,
+    folder: &Path,
+    name: &str,
+    times: usize,
+    release: impl AsyncFn(usize) -> Result<()>,
+) -> Result<()> {
+    let place = Place::of_process(host.init_pid.context("the host is off")?);
+    let address = host.address;
+    let mut answered = Series::new();
+    let mut ended = Series::new();
+    let mut sent = 0;
+    let mut failed = 0;
+    for number in 0..=times {
+        let page = format!("release {number}\n");
+        let is_over = Arc::new(AtomicBool::new(false));
+        let start = Instant::now();
+        std::fs::write(folder.join("page"), &page)?;
+        let flag = Arc::clone(&is_over);
+        let visitor = place.thread(async move || visit(address, &page, &flag).await);
+        let released = release(number).await;
+        let took = start.elapsed();
+        is_over.store(true, Ordering::Relaxed);
+        released?;
+        let visits = visitor.join().map_err(|_| anyhow!("the visitor died"))??;
+        if number > 0 {
+            answered.push(visits.first_new_answer.context("no new answer")?.duration_since(start));
+            ended.push(took);
+            sent += visits.sent;
+            failed += visits.failed;
+        }
+    }
+    println!("{name}: the new answer      {answered}");
+    println!("{name}: the command's end   {ended}");
+    println!("{name}: {failed} of {sent} requests failed");
+    record_time("changed line to new answer", name, answered.median())
+}
+
+/// Asks until the release is over and the answer has been `page`.
+async fn visit(address: Ipv4Addr, page: &str, is_over: &AtomicBool) -> Result<Visits> {
+    let mut visits = Visits::default();
+    while !is_over.load(Ordering::Relaxed) {
+        let answer = request(address).await;
+        visits.sent += 1;
+        visits.failed += usize::from(answer.is_err());
+        if answer.is_ok_and(|text| text.contains(page)) {
+            visits.first_new_answer.get_or_insert_with(Instant::now);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    if visits.first_new_answer.is_none() {
+        let is_new = async || anyhow::Ok(request(address).await?.contains(page).then(Instant::now));
+        visits.first_new_answer = Some(until("the new version answers", is_new).await?);
+    }
+    Ok(visits)
+}
+
+/// The whole answer, if its status is 200.
+async fn request(address: Ipv4Addr) -> Result<String> {
+    let exchange = async {
+        let mut stream = TcpStream::connect((address, 80)).await?;
+        stream
+            .write_all(b"GET / HTTP/1.1\r\nHost: shop.localhost\r\nConnection: close\r\n\r\n")
+            .await?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await?;
+        anyhow::Ok(answer)
+    };
+    let answer = tokio::time::timeout(REQUEST_MAX, exchange).await??;
+    ensure!(answer.split(' ').nth(1) == Some("200"), "the answer is {answer:?}");
+    Ok(answer)
+}
