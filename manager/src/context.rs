@@ -4,6 +4,7 @@ use crate::claims::Budgets;
 use crate::consensus::{Consensus, ProposeError, WallClock};
 use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
+use crate::providers::Providers;
 use crate::rules::ingress_ports::Standings;
 use crate::rules::{Failure, IdSource};
 use crate::store::{State, Store};
@@ -44,6 +45,8 @@ pub struct Context {
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// What the checks of ingress nodes have found, while this manager leads.
     pub ingress: watch::Sender<Standings>,
+    /// The clients of the providers of DNS and of floating addresses, with their limits of requests.
+    pub providers: Providers,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not lose for ever.
@@ -73,6 +76,7 @@ impl Context {
             judgements: Judgements::default(),
             lost_quorum: watch::Sender::new(None),
             ingress: watch::Sender::default(),
+            providers: Providers::default(),
             budgets: Budgets::default(),
             turns: Arc::default(),
             author: None,

@@ -86,6 +86,8 @@
 //!   nodes. Each pass of theirs reads the store and Raft's membership again.
 //! * `certificates` gets the certificates of routes. Each step of an order is stored before the authority learns of it.
 //!   A new leader therefore continues the order, and still knows how long it must wait before the next attempt.
+//! * [`providers`] reads and changes records in the user's DNS zones, and calls Hetzner's Cloud API. It is the only code
+//!   that sends a provider's token, and it keeps the providers' limits of requests.
 //!
 //! # Reporting trouble
 //!
@@ -118,6 +120,7 @@ pub mod loops;
 pub mod manager;
 pub mod netfeed;
 pub mod nodes;
+pub mod providers;
 mod quorum;
 pub mod raft;
 pub mod role_manager;

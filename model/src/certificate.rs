@@ -4,7 +4,7 @@ use crate::cluster::RootCa;
 use crate::codec::Added;
 use crate::quote::{Quote, with_quote};
 use crate::redacted::Redacted;
-use crate::{CertificateId, Meta, Timestamp};
+use crate::{CertificateId, Meta, Timestamp, level};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
@@ -200,13 +200,32 @@ pub struct DnsSettings {
     pub is_for_all: bool,
 }
 
-/// Who writes the TXT records.
+/// Who writes records in the user's zones: those of DNS-01 and, unless it is a hook, those of the routes' names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DnsProvider {
     /// RFC 2136, at `HOST:PORT`, with a TSIG key in Base64.
-    Update { server: String, key: NamedKey, algorithm: TsigAlgorithm },
+    Update {
+        server: String,
+        key: NamedKey,
+        algorithm: TsigAlgorithm,
+    },
     /// `POST URL/present` and `POST URL/cleanup`. The secret holds the value of `Authorization`.
-    Hook { url: String, secret: Option<String> },
+    Hook {
+        url: String,
+        secret: Option<String>,
+    },
+    Cloudflare(ApiAccess),
+    /// The zones of Hetzner's Cloud API.
+    Hetzner(ApiAccess),
+}
+
+/// How the managers reach a provider's API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiAccess {
+    /// The name of the secret that holds the token.
+    pub secret: String,
+    /// The base of the API's paths. `None` stands for the provider's own.
+    pub url: Option<String>,
 }
 
 /// The hash of a TSIG key.
@@ -335,8 +354,26 @@ impl AcmeSettings {
         let dns = self.dns.as_ref().and_then(|dns| match &dns.provider {
             DnsProvider::Update { key, .. } => Some(key.secret.as_str()),
             DnsProvider::Hook { secret, .. } => secret.as_deref(),
+            DnsProvider::Cloudflare(access) | DnsProvider::Hetzner(access) => {
+                Some(access.secret.as_str())
+            }
         });
         self.binding.iter().map(|key| key.secret.as_str()).chain(dns)
+    }
+
+    /// The feature level that a manager needs to read these settings.
+    pub fn feature_level(&self) -> u32 {
+        match self.dns.as_ref().map(|dns| &dns.provider) {
+            None | Some(DnsProvider::Update { .. } | DnsProvider::Hook { .. }) => level::BASELINE,
+            Some(DnsProvider::Cloudflare(_) | DnsProvider::Hetzner(_)) => level::V0_2,
+        }
+    }
+}
+
+impl DnsProvider {
+    /// Whether it can list and change any record, and not only answer DNS-01.
+    pub fn keeps_records(&self) -> bool {
+        !matches!(self, Self::Hook { .. })
     }
 }
 

@@ -49,6 +49,7 @@ pub mod container;
 pub mod control;
 pub mod device;
 pub mod digest;
+pub mod dns_record;
 pub mod entrance;
 pub mod error;
 pub mod event;

@@ -2,13 +2,14 @@
 //! take the next one.
 
 use super::authority::{disowns, is_final, is_kind, words};
-use super::dns::{Edit, RecordError};
+use super::dns::{Proof, RecordError};
 use super::objects::write;
 use super::plan::{self, Setback};
 use super::rotation::replace_account;
-use super::settings::{issuers_write, roots, secret_key};
+use super::settings::issuers_write;
 use super::web::{self, Web};
 use crate::context::Context;
+use crate::providers::{roots, secret_key};
 use crate::store::State;
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
@@ -153,8 +154,8 @@ impl Attempt {
         }
         if self.certificate.name.starts_with("*.") && self.dns().is_none() {
             return Err(Setback::Passing(
-                "a wildcard needs access to DNS: set it with `shoal cert config --dns-server` or \
-                 `--dns-hook`, or give a certificate in a secret"
+                "a wildcard needs access to DNS: set it with `shoal cert config --dns-cloudflare`, \
+                 `--dns-hetzner`, `--dns-server` or `--dns-hook`, or give a certificate in a secret"
                     .to_owned(),
             ));
         }
@@ -349,10 +350,9 @@ impl Attempt {
         value: &str,
         adds: bool,
     ) -> Result<(), RecordError> {
-        let state = self.context.store.view();
-        let now = self.context.clock.now();
-        let edit = Edit { host: &self.certificate.name, value, adds };
-        edit.apply(&dns.provider, &state, &self.web.client, now).await
+        let proof = Proof { host: &self.certificate.name, value, adds };
+        let applied = proof.apply(&dns.provider, &self.context, &self.web.client).await;
+        applied.inspect_err(|err| self.web.ask_wait(err.retry_after()))
     }
 
     async fn remove_record(&self) {

@@ -1,5 +1,6 @@
 //! HTTP for orders: requests to the authority, and the leader's own look at a challenge.
 
+use crate::providers::retry_after_seconds;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use http::header::{HOST, LOCATION, RETRY_AFTER};
@@ -12,7 +13,7 @@ use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::time::timeout;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,6 +39,11 @@ impl Web {
 
     pub(super) fn asked_wait(&self) -> Duration {
         Duration::from_secs(self.asked_wait.load(Ordering::Relaxed))
+    }
+
+    /// Notes a wait that the provider of DNS has asked for.
+    pub(super) fn ask_wait(&self, wait: Duration) {
+        self.asked_wait.fetch_max(wait.as_secs_f64().ceil() as u64, Ordering::Relaxed);
     }
 
     async fn send(
@@ -70,8 +76,10 @@ impl HttpClient for Web {
             let sent = timeout(REQUEST_TIMEOUT, web.send(request)).await;
             let sent = sent.unwrap_or_else(|silence| Err(silence.into()));
             let (mut parts, body) = sent.map_err(instant_acme::Error::Other)?;
-            let wait =
-                parts.headers.remove(RETRY_AFTER).and_then(|header| seconds(header.to_str().ok()?));
+            let wait = parts
+                .headers
+                .remove(RETRY_AFTER)
+                .and_then(|header| retry_after_seconds(header.to_str().ok()?));
             // The library adds the value to the time without a check, so it only gets a bounded one.
             let wait = wait.map(|seconds| seconds.min(30 * 24 * 3600));
             parts
@@ -93,12 +101,6 @@ impl HttpClient for Web {
             Ok(BytesResponse { parts, body: Box::new(body) })
         })
     }
-}
-
-fn seconds(retry_after: &str) -> Option<u64> {
-    let date =
-        || httpdate::parse_http_date(retry_after).ok()?.duration_since(SystemTime::now()).ok();
-    retry_after.trim().parse().ok().or_else(|| Some(date()?.as_secs()))
 }
 
 /// Why the authority would not find the challenge under a host's name.

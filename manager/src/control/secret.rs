@@ -63,7 +63,7 @@ impl Handler for RemoveSecret {
             |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;
         if call.state.issuers().is_some_and(|issuers| issuers.settings.secrets().any(is_needed)) {
             return Err(Failure::precondition(format!(
-                "secret '{}' is needed for ordering certificates; change `shoal cert config` first",
+                "secret '{}' is needed for ordering certificates or for DNS; change `shoal cert config` first",
                 secret.spec.name
             )));
         }

@@ -522,6 +522,9 @@ requests! {
 impl ControlRequest {
     /// The feature level that brought this kind of request. An older leader could not read it.
     pub fn feature_level(&self) -> u32 {
+        if let Self::SetAcmeSettings(SetAcmeSettings(settings)) = self {
+            return settings.feature_level();
+        }
         let last_of_baseline = Row::RemoveSilence;
         if self.row() > last_of_baseline { level::V0_2 } else { level::BASELINE }
     }

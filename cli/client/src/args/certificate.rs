@@ -42,7 +42,7 @@ pub(crate) enum CertCommand {
     },
     /// Print the root that signs names below .localhost, .internal and .test
     Root,
-    /// Change how certificates are ordered; without options, show it
+    /// Change how certificates are ordered, and the provider of DNS; without options, show it
     Config(Box<ConfigArgs>),
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct ConfigArgs {
     /// The directory of the ACME authority (default: Let's Encrypt)
     #[arg(long, value_name = "URL")]
     pub(crate) directory: Option<String>,
-    /// Also trust these roots when connecting to the authority
+    /// Also trust these roots when connecting to the authority or the provider of DNS
     #[arg(long, value_name = "FILE")]
     pub(crate) directory_roots: Option<PathBuf>,
     /// The address at which the authority may reach you; empty for none
@@ -69,7 +69,16 @@ pub(crate) struct ConfigArgs {
     /// Tell the authority without first fetching the challenge from the leader
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) skip_check: Option<bool>,
-    /// Prove wildcards with updates (RFC 2136) at this DNS server
+    /// Your zones are at Cloudflare: the secret that holds the API token; empty for none
+    #[arg(long, value_name = "SECRET", conflicts_with_all = ["dns_hetzner", "dns_server", "dns_hook"])]
+    pub(crate) dns_cloudflare: Option<String>,
+    /// Your zones are at Hetzner: the secret that holds the Cloud API token; empty for none
+    #[arg(long, value_name = "SECRET", conflicts_with_all = ["dns_server", "dns_hook"])]
+    pub(crate) dns_hetzner: Option<String>,
+    /// Another URL for Cloudflare's or Hetzner's API; empty for the provider's own
+    #[arg(long, value_name = "URL")]
+    pub(crate) dns_api: Option<String>,
+    /// Your zones are on this DNS server, which takes updates (RFC 2136); empty for none
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) dns_server: Option<String>,
     /// The TSIG key's name, and the secret that holds it

@@ -145,6 +145,41 @@ async fn ls(client: &Client, style: &ListStyle<'_>) -> Result<()> {
     Ok(())
 }
 
+/// The settings of DNS with the options applied. Nothing of one provider is carried over to another, so that no token
+/// goes to the other's URL.
+fn changed_dns(current: DnsSettings, args: &ConfigArgs) -> DnsSettings {
+    let providers = [
+        (&args.dns_cloudflare, current.cloudflare.is_some()),
+        (&args.dns_hetzner, current.hetzner.is_some()),
+        (&args.dns_server, current.server.is_some()),
+        (&args.dns_hook, current.hook.is_some()),
+    ];
+    let named =
+        providers.into_iter().find_map(|(new, is_current)| Some((new.as_ref()?, is_current)));
+    let old = match named {
+        Some((new, true)) if new.is_empty() => DnsSettings::default(),
+        Some((new, false)) if !new.is_empty() => DnsSettings {
+            wait_seconds: current.wait_seconds,
+            all: current.all,
+            ..Default::default()
+        },
+        _ => current,
+    };
+    let text = |new: &Option<String>, old| new.clone().or(old).filter(|text| !text.is_empty());
+    DnsSettings {
+        cloudflare: text(&args.dns_cloudflare, old.cloudflare),
+        hetzner: text(&args.dns_hetzner, old.hetzner),
+        api: text(&args.dns_api, old.api),
+        server: text(&args.dns_server, old.server),
+        key: args.dns_key.clone().or(old.key),
+        algorithm: text(&args.dns_algorithm, old.algorithm),
+        hook: text(&args.dns_hook, old.hook),
+        hook_secret: text(&args.dns_hook_secret, old.hook_secret),
+        wait_seconds: args.dns_wait.or(old.wait_seconds),
+        all: args.dns_all.unwrap_or(old.all),
+    }
+}
+
 /// The settings with the options applied.
 fn changed(current: AcmeSettings, args: ConfigArgs) -> Result<AcmeSettings> {
     let current = if args.reset { AcmeSettings::default() } else { current };
@@ -153,22 +188,7 @@ fn changed(current: AcmeSettings, args: ConfigArgs) -> Result<AcmeSettings> {
         std::fs::read_to_string(path).map_err(CliError::file("read", path))
     };
     let roots = args.directory_roots.as_deref().map(read).transpose()?;
-    let mut old = current.dns.unwrap_or_default();
-    if args.dns_hook.is_some() {
-        (old.server, old.key, old.algorithm) = (None, None, None);
-    }
-    if args.dns_server.is_some() {
-        (old.hook, old.hook_secret) = (None, None);
-    }
-    let dns = DnsSettings {
-        server: text(args.dns_server, old.server),
-        key: args.dns_key.or(old.key),
-        algorithm: text(args.dns_algorithm, old.algorithm),
-        hook: text(args.dns_hook, old.hook),
-        hook_secret: text(args.dns_hook_secret, old.hook_secret),
-        wait_seconds: args.dns_wait.or(old.wait_seconds),
-        all: args.dns_all.unwrap_or(old.all),
-    };
+    let dns = changed_dns(current.dns.unwrap_or_default(), &args);
     // A binding is good for one authority only.
     let is_same = args.directory.is_none() || args.directory == current.directory;
     Ok(AcmeSettings {

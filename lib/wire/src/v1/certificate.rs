@@ -109,7 +109,7 @@ pub struct LocalRoot {
 pub struct AcmeSettings {
     /// The URL of the authority's directory. The default is Let's Encrypt's.
     pub directory: Option<String>,
-    /// Roots in PEM that the directory's server and the DNS hook may have, besides the machine's.
+    /// Roots in PEM that the directory's server, the DNS hook and a provider's API may have, besides the machine's.
     pub directory_roots: Option<String>,
     pub email: Option<String>,
     pub profile: Option<String>,
@@ -132,10 +132,17 @@ pub struct NamedKey {
     pub secret: String,
 }
 
-/// How DNS-01 challenges are answered: with `Server` and `Key`, or with `Hook`.
+/// The provider of DNS, for DNS-01 and the records of routes: `Cloudflare`, `Hetzner`, `Server` with `Key`, or `Hook`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DnsSettings {
+    /// The name of a secret with a token for Cloudflare's API.
+    pub cloudflare: Option<String>,
+    /// The name of a secret with a token for Hetzner's Cloud API.
+    pub hetzner: Option<String>,
+    /// The URL of that API. The default is the provider's own.
+    #[serde(rename = "API")]
+    pub api: Option<String>,
     /// `HOST:PORT` of a server that takes updates (RFC 2136).
     pub server: Option<String>,
     pub key: Option<NamedKey>,

@@ -8,7 +8,8 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::Timestamp;
 use shoal_model::certificate::{
-    AcmeSettings, Certificate, DnsProvider, DnsSettings, KeyKind, NamedKey, TsigAlgorithm,
+    AcmeSettings, ApiAccess, Certificate, DnsProvider, DnsSettings, KeyKind, NamedKey,
+    TsigAlgorithm,
 };
 use shoal_model::control::request::{
     GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
@@ -18,6 +19,8 @@ use shoal_wire::v1::certificate as wire;
 use std::time::{Duration, SystemTime};
 
 const DNS_WAIT_SECONDS: u64 = 60;
+const ONE_PROVIDER: &str = "DNS: give one provider: `--dns-cloudflare` or `--dns-hetzner` (only these have \
+    `--dns-api`), a server with its key (`--dns-server`, `--dns-key`), or a hook (`--dns-hook`)";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -121,8 +124,16 @@ fn key_out(NamedKey { id, secret }: NamedKey) -> wire::NamedKey {
 }
 
 fn dns_in(dns: wire::DnsSettings) -> ApiResult<DnsSettings> {
-    let provider = match (dns.server, dns.key, dns.algorithm, dns.hook, dns.hook_secret) {
-        (Some(server), Some(key), algorithm, None, None) => {
+    let url = dns.api;
+    let api = match (dns.cloudflare, dns.hetzner) {
+        (Some(secret), None) => Some(DnsProvider::Cloudflare(ApiAccess { secret, url })),
+        (None, Some(secret)) => Some(DnsProvider::Hetzner(ApiAccess { secret, url })),
+        (None, None) if url.is_none() => None,
+        _ => return Err(ApiError::bad_request(ONE_PROVIDER)),
+    };
+    let provider = match (api, dns.server, dns.key, dns.algorithm, dns.hook, dns.hook_secret) {
+        (Some(api), None, None, None, None, None) => api,
+        (None, Some(server), Some(key), algorithm, None, None) => {
             let name = algorithm.as_deref().unwrap_or(TsigAlgorithm::Sha256.as_str());
             let known = TsigAlgorithm::ALL.into_iter().find(|it| it.as_str() == name);
             let algorithm = known.ok_or_else(|| {
@@ -132,12 +143,8 @@ fn dns_in(dns: wire::DnsSettings) -> ApiResult<DnsSettings> {
             })?;
             DnsProvider::Update { server, key: key_in(key), algorithm }
         }
-        (None, None, None, Some(url), secret) => DnsProvider::Hook { url, secret },
-        _ => {
-            return Err(ApiError::bad_request(
-                "DNS: give either a server with its key (`--dns-server`, `--dns-key`) or a hook (`--dns-hook`)",
-            ));
-        }
+        (None, None, None, None, Some(url), secret) => DnsProvider::Hook { url, secret },
+        _ => return Err(ApiError::bad_request(ONE_PROVIDER)),
     };
     let wait = Duration::from_secs(dns.wait_seconds.unwrap_or(DNS_WAIT_SECONDS));
     Ok(DnsSettings { provider, wait, is_for_all: dns.all })
@@ -155,6 +162,12 @@ fn dns_out(dns: DnsSettings) -> wire::DnsSettings {
         },
         DnsProvider::Hook { url, secret } => {
             wire::DnsSettings { hook: Some(url), hook_secret: secret, ..common }
+        }
+        DnsProvider::Cloudflare(ApiAccess { secret, url }) => {
+            wire::DnsSettings { cloudflare: Some(secret), api: url, ..common }
+        }
+        DnsProvider::Hetzner(ApiAccess { secret, url }) => {
+            wire::DnsSettings { hetzner: Some(secret), api: url, ..common }
         }
     }
 }

@@ -1,0 +1,49 @@
+//! Why a provider has not done what it was asked.
+
+use super::access::AccessError;
+use std::time::Duration;
+
+/// A failed call. After any of these, a change may have taken effect in part. No message holds a token.
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderError {
+    #[error(
+        "no provider of DNS is set up: give one to `shoal cert config`, with `--dns-cloudflare`, \
+         `--dns-hetzner` or `--dns-server`"
+    )]
+    NotSetUp,
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error("`{name}` is not a name that DNS can hold")]
+    Name { name: String },
+    /// The name is somebody else's business, or the token may not see its zone.
+    #[error("{provider} has no zone for `{name}`")]
+    NoZone { provider: String, name: String },
+    #[error("the aliases (CNAME) from `{name}` form a loop, or too long a chain")]
+    AliasLoop { name: String },
+    /// No connection, no answer in time, a failure of the server, or an object that is busy. It is likely to pass.
+    #[error("{provider} is not available: {cause}")]
+    Unavailable { provider: String, cause: String },
+    /// The provider's limit of requests, or our own share of it, is used up.
+    #[error("the limit of requests to {provider} is reached")]
+    Limited { provider: String, retry_after: Duration },
+    /// The token or the key is wrong, or lacks a right.
+    #[error("{provider} denies access: {reason}")]
+    Denied { provider: String, reason: String },
+    /// The same request would be refused again. `code` is the API's own, such as `not_found` or `81058`.
+    #[error("{provider} refuses: {reason}")]
+    Refused { provider: String, code: String, reason: String },
+    #[error("the answer of {provider} is not what its API describes")]
+    Malformed { provider: String },
+}
+
+impl ProviderError {
+    /// The least time before the next call, at most an hour. It is zero unless a limit is reached.
+    pub fn retry_after(&self) -> Duration {
+        if let Self::Limited { retry_after, .. } = self { *retry_after } else { Duration::ZERO }
+    }
+
+    /// Whether the provider has refused with one of these codes.
+    pub(super) fn has_code(&self, codes: &[&str]) -> bool {
+        matches!(self, Self::Refused { code, .. } if codes.contains(&code.as_str()))
+    }
+}

@@ -1,0 +1,135 @@
+//! DNS messages: questions, their answers, and the parts of updates (RFC 1035, RFC 2136).
+
+use super::zone::{STRING_BYTES_MAX, canonical};
+use shoal_model::dns_record::{Record, RecordData};
+use simple_dns::rdata::RData;
+use simple_dns::{Packet, ResourceRecord};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+pub(super) const TYPE_A: u16 = 1;
+pub(super) const TYPE_CNAME: u16 = 5;
+pub(super) const TYPE_SOA: u16 = 6;
+pub(super) const TYPE_TXT: u16 = 16;
+pub(super) const TYPE_AAAA: u16 = 28;
+pub(super) const CLASS_IN: u16 = 1;
+
+pub(super) const NO_ERROR: u8 = 0;
+pub(super) const NO_SUCH_NAME: u8 = 3;
+pub(super) const REFUSED: u8 = 5;
+pub(super) const NOT_AUTHORIZED: u8 = 9;
+
+const HEADER_BYTES: usize = 12;
+
+/// What a server says to a question.
+pub(super) struct Answer {
+    pub(super) code: u8,
+    pub(super) is_authoritative: bool,
+    /// The records of the name itself, without those at the end of an alias.
+    pub(super) records: Vec<Record>,
+    /// The owner of the SOA record in the answer. After an alias, that is the zone of its end.
+    pub(super) zone: Option<String>,
+}
+
+impl Answer {
+    pub(super) fn parse(message: &[u8], name: &str) -> io::Result<Self> {
+        let packet = Packet::parse(message).map_err(|_| malformed())?;
+        let owner = |record: &ResourceRecord<'_>| canonical(&record.name.to_string());
+        let own = packet.answers.iter().filter(|record| owner(record) == name);
+        let mut all = packet.answers.iter().chain(&packet.name_servers);
+        Ok(Self {
+            code: code_of(message)?,
+            is_authoritative: message.get(2).is_some_and(|flags| flags & 4 != 0),
+            records: own.filter_map(read_record).collect(),
+            zone: all.find(|record| matches!(record.rdata, RData::SOA(_))).map(owner),
+        })
+    }
+}
+
+/// Where the name points, if its records make it an alias.
+pub(super) fn alias_in(records: &[Record]) -> Option<String> {
+    records.iter().find_map(|record| match &record.data {
+        RecordData::Alias(target) => Some(target.clone()),
+        RecordData::Address(_) | RecordData::Text(_) => None,
+    })
+}
+
+/// The response code of a message.
+pub(super) fn code_of(message: &[u8]) -> io::Result<u8> {
+    let header = message.get(..HEADER_BYTES).ok_or_else(malformed)?;
+    Ok(header[3] & 0xf)
+}
+
+pub(super) fn question(id: u16, flags: u16, name: &str, kind: u16) -> io::Result<Vec<u8>> {
+    Ok([words(&[id, flags, 1, 0, 0, 0]), wire_name(name)?, words(&[kind, CLASS_IN])].concat())
+}
+
+/// A record on the wire.
+pub(super) fn wire_record(
+    name: &str,
+    class: u16,
+    ttl: Duration,
+    data: &RecordData,
+) -> io::Result<Vec<u8>> {
+    let (kind, value) = match data {
+        RecordData::Address(IpAddr::V4(address)) => (TYPE_A, address.octets().to_vec()),
+        RecordData::Address(IpAddr::V6(address)) => (TYPE_AAAA, address.octets().to_vec()),
+        RecordData::Alias(target) => (TYPE_CNAME, wire_name(target)?),
+        RecordData::Text(text) => {
+            let strings = text.as_bytes().chunks(STRING_BYTES_MAX);
+            let counted = strings.flat_map(|string| [&[string.len() as u8][..], string].concat());
+            (TYPE_TXT, counted.collect())
+        }
+    };
+    let ttl = u32::try_from(ttl.as_secs()).map_err(io::Error::other)?.to_be_bytes().to_vec();
+    Ok([wire_name(name)?, words(&[kind, class]), ttl, words(&[count(&value)?]), value].concat())
+}
+
+/// A name in its canonical form on the wire.
+pub(super) fn wire_name(text: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for label in canonical(text).split('.') {
+        if !(1..64).contains(&label.len()) || text.len() > 254 {
+            return Err(io::Error::other(format!("`{text}` is not a name that DNS can hold")));
+        }
+        bytes.push(label.len() as u8);
+        bytes.extend(label.bytes());
+    }
+    bytes.push(0);
+    Ok(bytes)
+}
+
+pub(super) fn words(values: &[u16]) -> Vec<u8> {
+    values.iter().flat_map(|value| value.to_be_bytes()).collect()
+}
+
+/// The length of a list, if a message can state it.
+pub(super) fn count<T>(list: &[T]) -> io::Result<u16> {
+    u16::try_from(list.len()).map_err(io::Error::other)
+}
+
+/// Sends a message over TCP, and reads the answer.
+pub(super) async fn exchange(stream: &mut TcpStream, message: &[u8]) -> io::Result<Vec<u8>> {
+    stream.write_all(&[&words(&[count(message)?])[..], message].concat()).await?;
+    let mut answer = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut answer).await?;
+    Ok(answer)
+}
+
+fn read_record(record: &ResourceRecord<'_>) -> Option<Record> {
+    let data = match &record.rdata {
+        RData::A(value) => RecordData::Address(Ipv4Addr::from(value.address).into()),
+        RData::AAAA(value) => RecordData::Address(Ipv6Addr::from(value.address).into()),
+        RData::CNAME(target) => RecordData::Alias(canonical(&target.0.to_string())),
+        RData::TXT(text) => RecordData::Text(String::try_from(text.clone()).ok()?),
+        _ => return None,
+    };
+    Some(Record::new(data, Duration::from_secs(record.ttl.into())))
+}
+
+fn malformed() -> io::Error {
+    io::Error::other("its answer is no DNS message")
+}
