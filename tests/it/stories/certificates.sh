@@ -44,7 +44,7 @@ soon get root.pem www.shop.test
 
 refused 'not an https URL' shoal cert config --directory http://10.99.0.1/dir
 refused 'does not exist' shoal cert config --binding id:missing
-refused 'either a server' shoal cert config --dns-server 10.99.0.1:53
+refused 'give one provider' shoal cert config --dns-server 10.99.0.1:53
 printf c2VjcmV0 | shoal secret create binding -
 shoal cert config --binding id:binding
 refused 'needed for ordering' shoal secret rm binding
