@@ -40,7 +40,7 @@ lookup() { outside dig +short -p 5353 @127.0.0.1 "$@"; }
 
 # `provider_apis ZONE…` starts the stand-ins. The secret `token` gets the token that they accept.
 provider_apis() {
-  head -c 20 /dev/urandom | od -An -tx1 | tr -d ' ' >api.token
+  openssl rand -hex 20 >api.token
   shoal secret create token api.token
   background api python3 "${BASH_SOURCE%/*}/provider_api.py" "$@"
   soon cloudflare zones
