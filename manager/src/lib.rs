@@ -61,6 +61,8 @@
 //! * `netfeed` sends each node its part of the network state, and tracks which version all nodes have applied. It
 //!   stores nothing, and its work does not grow with the number of nodes times the number of services. The updates that
 //!   a node receives always add up to the full `netfeed::view`.
+//! * `entrance_checks` keeps the set of ingress nodes that are in service, by the rules in `rules::entrance`. It asks
+//!   nothing and writes nothing until a user has set up something that follows this set, or a load balancer shows up.
 //! * `images` knows which node has which image. It decides who may get an image, who fetches it from the registry,
 //!   which copies stay, and what a local prune must leave. It stores nothing, and the bytes of images never pass
 //!   through it.
@@ -94,7 +96,7 @@
 //! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the conditions that
 //!   last. Each manager detects a lost quorum by itself, because there is no leader then. Conditions only inform: no
 //!   decision depends on one. Text from another program goes into a condition's quote, and never into its reason.
-//! * `ingress_checks` asks ingress nodes whether their ports are open and their tasks answer. Only conditions follow from that.
+//! * `ingress_checks` asks ingress nodes whether their ports are open and their tasks answer. Conditions follow from that.
 //! * `events` has the one mapping from the changes of the store to events.
 //! * `alerts` sends conditions to receivers. A message is stored before it is sent: in Raft, or in the file
 //!   `raft/alerts` if the quorum is lost. Nothing else waits for a receiver. The path of a receiver's URL may be a
@@ -111,6 +113,7 @@ pub mod consensus;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
+mod entrance_checks;
 pub mod events;
 mod images;
 mod ingress_checks;

@@ -421,6 +421,8 @@ impl ManagerHandle {
                 crate::ingress_checks::run(parts.context.clone(), sources.nodes.clone()).boxed(),
             );
         }
+        let nodes = self.nodes().cloned();
+        parts.tasks.spawn(crate::entrance_checks::run(parts.context.clone(), nodes).boxed());
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();

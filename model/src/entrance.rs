@@ -81,6 +81,8 @@ pub enum Standing {
     Drained,
     /// Its proxy serves again, but has not done so for long enough.
     Recovering,
+    /// Its proxy serves, but a firewall seems to keep visitors from it.
+    Blocked,
     /// Its proxy serves, but is about to stop.
     Leaving,
     /// It is never in service.

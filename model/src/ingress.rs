@@ -39,6 +39,12 @@ pub struct IngressState {
     /// The other nodes that may be dead. The proxy checks whether its connections to their tasks lead anywhere.
     #[serde(default, with = "Added::<9, 480>")]
     pub silent_nodes: BTreeMap<NodeId, Silence>,
+    /// Load balancers are told to send their visitors to other nodes. Those who come are served as ever.
+    #[serde(default, with = "Added::<9, 360>")]
+    pub is_out_of_service: bool,
+    /// For clients that name no site in their hello, as load balancers do when they check an address.
+    #[serde(default, with = "Added::<9, 361>")]
+    pub nameless_certificate: Option<SiteCertificate>,
 }
 
 /// How much speaks for the death of a node.
@@ -129,6 +135,9 @@ pub struct ProxyHealth {
     pub outages: Vec<Outage>,
     /// For each of [`PROXY_PORTS`], the connections from other machines whose client has said something.
     pub arrivals: [u64; 2],
+    /// See [`crate::entrance::Member::is_balanced`].
+    #[serde(default, with = "Added::<9, 362>")]
+    pub is_balanced: bool,
 }
 
 /// A service has ready tasks, and none of them answers at a port that its routes lead to.

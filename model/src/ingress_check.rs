@@ -1,6 +1,6 @@
 //! The leader's questions about whether visitors get through: to the ports of an ingress node, and from there to a task.
 //!
-//! The answers only become conditions, and nothing is decided by them. Lists of two follow [`crate::ingress::PROXY_PORTS`].
+//! The answers become conditions, and decide which nodes are [in service](crate::entrance). Lists of two follow [`crate::ingress::PROXY_PORTS`].
 
 use crate::error::printable;
 use crate::ingress::ProxyHealth;
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// How long a node tries to connect to a port of another. That leaves room for one lost packet.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node waits for its own proxy before it says that the proxy does not serve.
+pub const PROXY_TIMEOUT: Duration = Duration::from_secs(3);
 const DEADLINE: Duration = Duration::from_secs(4);
 const OUTAGES_MAX: usize = 4_096;
 const PROBLEM_CHARS_MAX: usize = 512;
@@ -60,11 +62,49 @@ impl NodeQuery for CheckIngress {
     fn check(&self, frame: IngressCheck) -> Result<IngressCheck, RpcError> {
         let IngressCheck { proxy, problem, firewall } = frame;
         let bounded = |health: ProxyHealth| {
-            let ProxyHealth { outages, arrivals } = health;
-            ProxyHealth { outages: outages.iter().take(OUTAGES_MAX).copied().collect(), arrivals }
+            let ProxyHealth { mut outages, arrivals, is_balanced } = health;
+            outages.truncate(OUTAGES_MAX);
+            outages.shrink_to_fit();
+            ProxyHealth { outages, arrivals, is_balanced }
         };
         let problem = problem.map(|text| printable(&text, PROBLEM_CHARS_MAX));
         Ok(IngressCheck { proxy: proxy.map(bounded), problem, firewall })
+    }
+}
+
+/// Asks an ingress node whether its proxy serves. That is cheap enough to ask every second.
+#[derive(Debug)]
+pub struct CheckProxy;
+
+/// The answer to [`CheckProxy`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyCheck {
+    /// A proxy runs, and has answered its daemon within [`PROXY_TIMEOUT`].
+    pub is_serving: bool,
+    /// See [`crate::entrance::Member::is_balanced`].
+    pub is_balanced: bool,
+    /// By this the leader knows that a reboot or an upgrade has happened.
+    pub daemon_uptime: Duration,
+}
+
+impl NodeQuery for CheckProxy {
+    const METHOD: Method = Method::CheckProxy;
+    type Request = ();
+    type Frame = ProxyCheck;
+    type Answer = ProxyCheck;
+
+    fn deadline(&self) -> Duration {
+        DEADLINE
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) {}
+
+    fn check(&self, frame: ProxyCheck) -> Result<ProxyCheck, RpcError> {
+        Ok(frame)
     }
 }
 

@@ -302,6 +302,12 @@ pub struct NetProxy {
     /// The leader wants [`NetFeedRequest::Draining`]. For a leader of 0.1.0, the node delays its acknowledgements instead.
     #[serde(default, with = "Added::<9, 227>")]
     pub reports_draining: bool,
+    /// See [`crate::ingress::IngressState::is_out_of_service`].
+    #[serde(default, with = "Added::<9, 363>")]
+    pub is_out_of_service: bool,
+    /// Something follows the nodes in service, so the node asks the leader before it stops its proxy.
+    #[serde(default, with = "Added::<9, 364>")]
+    pub is_followed: bool,
 }
 
 /// The routes of one service. The receiver fills in [`ProxyRoute::auth_service_id`].

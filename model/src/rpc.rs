@@ -18,7 +18,7 @@ pub enum Method {
     Leave = 12,
     /// The network state of the node ([`crate::netstate`]).
     NetFeed = 13,
-    /// Addresses for containers of the calling node.
+    /// Addresses for containers of the calling node, and the announcement that its proxy will stop.
     Attach = 14,
     /// The locations of images ([`crate::images::ImageRequest`]).
     Images = 15,
@@ -77,6 +77,8 @@ pub enum Method {
     CheckIngress = 111,
     /// The node tries the ports of an ingress node ([`crate::ingress_check::ConnectToIngress`]).
     ConnectToIngress = 112,
+    /// Whether the node's proxy serves ([`crate::ingress_check::CheckProxy`]).
+    CheckProxy = 120,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -97,7 +99,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -133,6 +135,7 @@ impl Method {
         Self::ReadBackup,
         Self::RequestHistory,
         Self::CheckIngress,
+        Self::CheckProxy,
         Self::ConnectToIngress,
     ];
 
@@ -173,6 +176,7 @@ impl Method {
             | Self::ReadBackup
             | Self::RequestHistory
             | Self::CheckIngress
+            | Self::CheckProxy
             | Self::ConnectToIngress
             | Self::Reach => Access::Manager,
         }

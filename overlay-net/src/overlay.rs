@@ -70,11 +70,9 @@ impl OverlayHandle {
     pub fn ingress(&self, state: &NetState) -> IngressState {
         let Some(own) = &state.proxy.own else { return IngressState::default() };
         let (suspects, leased) = self.0.doubts();
-        ingress::state(
-            state,
-            &own.settings,
-            Outlook { node_id: own.id, suspects: &suspects, leased },
-        )
+        let outlook = Outlook { node_id: own.id, suspects: &suspects, leased };
+        let routing = ingress::state(state, &own.settings, outlook);
+        IngressState { is_out_of_service: own.is_out_of_service, ..routing }
     }
 
     /// The peers that do not answer this node's probes. [`Self::rounds`] yields when they change.

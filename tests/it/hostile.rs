@@ -139,6 +139,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RequestHistory => {
             vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32))]
         }
+        Method::CheckProxy => vec![frames!(())],
         Method::ConnectToIngress => vec![frames!(std::net::IpAddr::from([127, 0, 0, 1]))],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],

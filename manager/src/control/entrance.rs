@@ -6,8 +6,7 @@ use crate::rules::entrance::{self, is_followed};
 use crate::store::State;
 use shoal_model::control::request::{ChangeEntrance, GetEntrance, LeaveEntrance, LeaveForShutdown};
 use shoal_model::entrance::{EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing};
-use shoal_model::{Availability, Node, NodeId, Timestamp};
-use std::time::Duration;
+use shoal_model::{Availability, Node, Timestamp};
 
 impl Handler for GetEntrance {
     async fn handle(self, call: Call<'_>) -> Result<EntranceView, Failure> {
@@ -28,29 +27,34 @@ impl Handler for ChangeEntrance {
 
 impl Handler for LeaveEntrance {
     async fn handle(self, call: Call<'_>) -> Result<LeaveProgress, Failure> {
-        leave(call, self.node_id, self.hold).await
+        let Self { node_id, hold } = self;
+        let now = call.context.clock.now();
+        let decide = |state: &State| {
+            let mut changed = entrance::current(state);
+            let progress = entrance::depart(state, &mut changed, node_id, hold, now)?;
+            if progress.may_go() {
+                changed.departures.entry(node_id).and_modify(|found| found.until = now.plus(hold));
+            }
+            Ok((Vec::from_iter(entrance::write(state, changed)), progress))
+        };
+        call.context.propose_decided(call.state, decide).await
     }
 }
 
+/// However often a node repeats this, it makes the leader write only once in minutes.
 impl Handler for LeaveForShutdown {
     async fn handle(self, call: Call<'_>) -> Result<LeaveProgress, Failure> {
-        if !is_followed(call.state) {
-            return Ok(LeaveProgress::Left);
-        }
-        leave(call, call.caller, HOLD_DEFAULT).await
+        let now = call.context.clock.now();
+        let decide = |state: &State| {
+            if !is_followed(state) {
+                return Ok((Vec::new(), LeaveProgress::Left));
+            }
+            let mut changed = entrance::current(state);
+            let progress = entrance::depart(state, &mut changed, call.caller, HOLD_DEFAULT, now)?;
+            Ok((Vec::from_iter(entrance::write(state, changed)), progress))
+        };
+        call.context.propose_decided(call.state, decide).await
     }
-}
-
-async fn leave(call: Call<'_>, node_id: NodeId, hold: Duration) -> Result<LeaveProgress, Failure> {
-    let now = call.context.clock.now();
-    let decide = |state: &State| {
-        let mut changed = entrance::current(state);
-        entrance::depart(state, &mut changed, node_id, hold, now)?;
-        Ok((Vec::from_iter(entrance::write(state, changed)), ()))
-    };
-    call.context.propose_decided(call.state, decide).await?;
-    let state = call.context.fresh_view().await?;
-    Ok(entrance::progress(&state, &entrance::current(&state), node_id, now))
 }
 
 fn view(state: &State, now: Timestamp) -> EntranceView {

@@ -1,12 +1,13 @@
 //! The records for proxies: which nodes run one, the routes, the services behind them, and the certificates.
 
 use super::count::count;
-use crate::rules::entrance::is_ingress_node;
+use crate::rules::entrance::{is_ingress_node, is_out_of_service, runs_proxy, unchecked};
 use crate::store::{Change, Entity, Route, State};
 use rustls_pki_types::PrivateKeyDer;
 use shoal_model::certificate::{Certificate, Issued};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::ObjectKey;
+use shoal_model::entrance::Standing;
 use shoal_model::ingress::{ProxyRoute, SiteCertificate};
 use shoal_model::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
@@ -18,7 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
     let settings = state.cluster().map(|cluster| cluster.spec.proxy.clone()).unwrap_or_default();
-    is_ingress_node(node).then_some(NetProxy { id: node.id, settings, reports_draining: true })
+    runs_proxy(state, node).then(|| NetProxy {
+        id: node.id,
+        settings,
+        reports_draining: true,
+        is_out_of_service: is_out_of_service(state, node),
+        is_followed: state.entrance().is_some_and(|entrance| !entrance.members.is_empty()),
+    })
 }
 
 pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
@@ -203,7 +210,19 @@ pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>
         dirty.extend(state.services_routed().map(|service| NetKey::Routes(service.id)));
     }
     match (change.key, &change.before, &change.after) {
-        (ObjectKey::Node(id), ..) => dirty.extend([NetKey::Proxy(id)]),
+        (ObjectKey::Node(id), before, after) => {
+            dirty.insert(NetKey::Proxy(id));
+            // Whether a drained node is in service depends on the other ingress nodes.
+            if standing_of(before.as_ref()) != standing_of(after.as_ref()) {
+                dirty_ingress_nodes(state, dirty);
+            }
+        }
+        (ObjectKey::Entrance, before, after) => {
+            dirty_ingress_nodes(state, dirty);
+            for entity in before.iter().chain(after) {
+                dirty_with(state, entity, dirty);
+            }
+        }
         (ObjectKey::Certificate(id), ..) => dirty.extend([NetKey::Site(id)]),
         (_, Some(Entity::Cluster(old)), Some(Entity::Cluster(new))) => {
             let old = &old.spec;
@@ -220,10 +239,24 @@ pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>
     }
 }
 
+fn standing_of(entity: Option<&Entity>) -> Option<Standing> {
+    let node = entity?.as_node()?;
+    is_ingress_node(node).then(|| unchecked(node))
+}
+
+fn dirty_ingress_nodes(state: &State, dirty: &mut BTreeSet<NetKey>) {
+    let nodes = state.nodes().filter(|node| is_ingress_node(node));
+    dirty.extend(nodes.map(|node| NetKey::Proxy(node.id)));
+}
+
 fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
     match entity {
         Entity::Task(task) if !task.endpoints.is_empty() => {
             dirty.insert(NetKey::Routed(task.service_id));
+        }
+        Entity::Entrance(entrance) => {
+            let members = entrance.members.keys();
+            dirty.extend(members.flat_map(|id| [NetKey::Proxy(*id), NetKey::Node(*id)]));
         }
         Entity::Service(service) => {
             dirty.extend([NetKey::Routes(service.id), NetKey::Routed(service.id)]);

@@ -2,6 +2,7 @@
 
 use super::ingress;
 use crate::rules::defaults::{moved_port, route_ports};
+use crate::rules::entrance::runs_proxy;
 use crate::rules::task::{in_rotation, is_lost, served_at_last_report};
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
@@ -36,7 +37,7 @@ pub(super) fn has_ingress(service: &Service) -> bool {
 /// The record of `key` as `state` has it; `None`: there is nothing to send.
 pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     match key {
-        NetKey::Node(id) => node(state.node(id)?).map(NetRecord::Node),
+        NetKey::Node(id) => node(state, state.node(id)?).map(NetRecord::Node),
         NetKey::Daemon(id) => daemon(state.node(id)?).map(NetRecord::Daemon),
         NetKey::Routed(id) => routed(state, state.service(id)?).map(NetRecord::Routed),
         NetKey::Proxy(id) => ingress::proxy(state, state.node(id)?).map(NetRecord::Proxy),
@@ -55,7 +56,7 @@ pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
 }
 
 /// A node is part of the mesh once it has a key and an address there.
-fn node(node: &Node) -> Option<NetNode> {
+fn node(state: &State, node: &Node) -> Option<NetNode> {
     let description = node.description.as_ref()?;
     let wireguard = description.wireguard.as_ref()?;
     let port = wireguard.port;
@@ -80,7 +81,7 @@ fn node(node: &Node) -> Option<NetNode> {
         mesh: node.mesh?,
         relay: node.manager.is_some(),
         daemon_ports: daemon.map(|addr| addr.port()).collect(),
-        is_ingress: crate::rules::entrance::is_ingress_node(node),
+        is_ingress: runs_proxy(state, node),
     })
 }
 

@@ -24,6 +24,15 @@ pub struct Standing {
     /// What the node says about a proxy that does not run.
     pub problem: Option<String>,
     pub outages: Vec<Outage>,
+    /// See [`shoal_model::entrance::Member::is_balanced`].
+    pub is_balanced: bool,
+}
+
+impl Standing {
+    /// For each port, whether the proxy listens there and visitors are kept from it.
+    pub(crate) fn blocked_ports(&self) -> [bool; 2] {
+        self.closed.map(|barrier| matches!(barrier, Some(Barrier::Firewall | Barrier::Network)))
+    }
 }
 
 /// What closes a port.
@@ -87,14 +96,14 @@ impl NodeWatch {
             return Standing {
                 closed: [Some(Barrier::NoProxy); 2],
                 problem: check.problem,
-                outages: Vec::new(),
+                ..Standing::default()
             };
         };
         let closed = [0, 1].map(|port| {
             let is_reached = reached.map(|reached| reached[port]);
             self.0[port].observe(check.firewall[port], is_reached, health.arrivals[port], now)
         });
-        Standing { closed, problem: None, outages: health.outages }
+        Standing { closed, problem: None, outages: health.outages, is_balanced: health.is_balanced }
     }
 }
 
@@ -162,7 +171,7 @@ mod tests {
             };
             let reached = (&word[1..2] != "?").then_some([&word[1..2] == "+"; 2]);
             let health =
-                ProxyHealth { outages: Vec::new(), arrivals: [word[2..].parse().unwrap(); 2] };
+                ProxyHealth { arrivals: [word[2..].parse().unwrap(); 2], ..ProxyHealth::default() };
             let answer = IngressCheck { proxy: Some(health), problem: None, firewall: [access; 2] };
             match watch.observe(answer, reached, Duration::from_secs(round * 30)).closed[1] {
                 Some(Barrier::Firewall) => 'F',

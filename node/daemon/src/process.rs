@@ -248,7 +248,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         journal: events.journal().clone(),
         usage: Recorder::new(data_root),
         requests: RequestRecorder::new(data_root),
-        proxy: Arc::new(crate::linux::QueriedProxy(proxy.clone())),
+        proxy: Arc::new(crate::linux::QueriedProxy::new(proxy.clone())),
         runtime: tokio::runtime::Handle::current(),
     };
     let this_node = ThisNode { responder, tunnels };
@@ -326,6 +326,7 @@ async fn run(
     backing_up.abort();
     lifecycle.interrupt();
     let ending = ending(&signals, last).await;
+    leave_entrance(&daemon, ending).await;
     stop_containers(&daemon, last, ending).await;
     stop.cancel();
     let served = serving.await;
@@ -426,6 +427,17 @@ async fn ending(signals: &Signals, options: &DaemonOptions) -> Ending {
             "daemon is stopping with its containers; `live-restore` would keep them running"
         );
         Ending::DaemonAndContainers
+    }
+}
+
+/// Has the visitors sent to other nodes, if this node's proxy ends too. Everything here still works meanwhile.
+async fn leave_entrance(daemon: &Daemon, ending: Ending) {
+    let state = daemon.engine.overlay().map(|overlay| overlay.state());
+    let is_followed =
+        state.is_some_and(|state| state.proxy.own.as_ref().is_some_and(|own| own.is_followed));
+    if is_followed && ending != Ending::Daemon {
+        service::notify_stopping_containers();
+        daemon.lifecycle.leave_entrance().await;
     }
 }
 

@@ -17,6 +17,7 @@
 //! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
 //! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
+//! * `readiness` tells load balancers whether this node is in service.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
 //!
@@ -50,6 +51,7 @@ mod password;
 pub mod path;
 pub mod preamble;
 mod probe;
+mod readiness;
 mod redirect;
 mod reply;
 mod request;
@@ -72,6 +74,7 @@ use limits::Places;
 use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::TaskId;
+use shoal_model::entrance::BALANCER_MEMORY;
 use shoal_model::ingress::{IngressState, ProxyCounters, ProxyHealth};
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::survey::{Survey, SurveyAnswer};
@@ -119,6 +122,7 @@ impl Proxy {
             checker: Default::default(),
             is_stopping: Default::default(),
             arrivals: Default::default(),
+            checked_at: Default::default(),
             limits,
             log,
         };
@@ -139,6 +143,7 @@ impl Proxy {
         let mut all_removed = self.removed.lock();
         let mut problems = Vec::new();
         self.certificates.update(&state.certificates, &mut problems);
+        self.certificates.update_nameless(state.nameless_certificate.as_ref(), &mut problems);
         let old = self.shared.table();
         let (table, mut removed) = old.next(state, &mut problems);
         let table = Arc::new(table);
@@ -208,6 +213,8 @@ impl Proxy {
     pub fn counters(&self) -> ProxyCounters {
         let table = self.shared.table();
         let arrivals = self.shared.arrivals.each_ref().map(|count| count.load(Relaxed));
-        table.counters(ProxyHealth { outages: checks::outages(&table), arrivals })
+        let checked_at = *self.shared.checked_at.lock();
+        let is_balanced = checked_at.is_some_and(|at| at.elapsed() < BALANCER_MEMORY);
+        table.counters(ProxyHealth { outages: checks::outages(&table), arrivals, is_balanced })
     }
 }

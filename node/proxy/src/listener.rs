@@ -13,6 +13,7 @@ use hyper::Version;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
+use shoal_model::entrance::READY_PATH;
 use socket2::SockRef;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -61,6 +62,7 @@ pub(crate) async fn accept(
                 shared: Arc::clone(&shared),
                 address,
                 place,
+                is_only_for_checks: false,
                 has_preamble: is_trusted && table.settings.proxy_protocol,
                 is_stopping: is_stopping.clone(),
                 activity: Activity::new(),
@@ -83,6 +85,7 @@ struct Arrival {
     address: IpAddr,
     place: Place,
     has_preamble: bool,
+    is_only_for_checks: bool,
     is_stopping: watch::Receiver<bool>,
     activity: Arc<Activity>,
 }
@@ -100,7 +103,7 @@ impl Arrival {
             return;
         };
         self.shared.arrivals[usize::from(is_tls)].fetch_add(is_visitor.into(), Relaxed);
-        let Self { shared, address, place, is_stopping, activity, .. } = self;
+        let Self { shared, address, place, is_stopping, activity, is_only_for_checks, .. } = self;
         let connection = Arc::new(Connection {
             shared,
             peer: Peer::new(address, is_tls),
@@ -108,6 +111,7 @@ impl Arrival {
             is_stopping,
             place,
             login: Login::default(),
+            is_only_for_checks,
         });
         drop(match is_http2 {
             true => shoal_spawn::spawn(serve_http2(connection, stream)),
@@ -124,7 +128,8 @@ impl Arrival {
         stream.set_nodelay(true).ok()?;
         // Otherwise the kernel takes megabytes for a slow reader, who then looks silent for minutes.
         SockRef::from(&stream).set_tcp_notsent_lowat(BUFFER_BYTES as u32).ok()?;
-        if self.has_preamble {
+        self.is_only_for_checks = self.has_preamble && preamble::is_missing(&stream).await?;
+        if self.has_preamble && !self.is_only_for_checks {
             self.address = preamble::read(&mut stream, self.address).await?.to_canonical();
             if !is_in(&self.shared.table().settings.trusted_proxies, self.address) {
                 self.place = self.shared.connections.take(Some(self.address))?;
@@ -144,21 +149,28 @@ impl Arrival {
 /// Answers the requests of one connection.
 struct Handler(Arc<Connection>);
 
-/// Ends a connection whose client cancels too many of its requests.
+/// Ends a connection without an answer.
 #[derive(Debug, thiserror::Error)]
-#[error("too many cancelled requests")]
-pub(crate) struct Abusive;
+pub(crate) enum HangUp {
+    #[error("too many cancelled requests")]
+    Abusive,
+    #[error("a load balancer has not named its client")]
+    NoPreamble,
+}
 
 impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
     type Response = hyper::Response<crate::reply::Reply>;
-    type Error = Abusive;
+    type Error = HangUp;
     /// Boxed, so that an idle connection has no room for a request.
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
         let connection = Arc::clone(&self.0);
         if connection.activity.is_abusive() {
-            return Box::pin(std::future::ready(Err(Abusive)));
+            return Box::pin(std::future::ready(Err(HangUp::Abusive)));
+        }
+        if connection.is_only_for_checks && request.uri().path() != READY_PATH {
+            return Box::pin(std::future::ready(Err(HangUp::NoPreamble)));
         }
         if request.version() != Version::HTTP_2 {
             connection.activity.set_unread_body(!request.body().is_end_stream());

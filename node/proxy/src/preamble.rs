@@ -66,6 +66,13 @@ fn binary(bytes: &[u8]) -> Preamble {
     Preamble::Complete { length, client }
 }
 
+/// Whether the first byte of `stream` already shows that no header comes. `None`: the stream has ended.
+pub(crate) async fn is_missing(stream: &TcpStream) -> Option<bool> {
+    let mut first = [0];
+    stream.peek(&mut first).await.ok().filter(|count| *count > 0)?;
+    Some(parse(&first) == Preamble::Invalid)
+}
+
 /// Takes the header from `stream`, and not a byte more. Yields the client, which is `peer` if the header names none.
 pub(crate) async fn read(stream: &mut TcpStream, peer: IpAddr) -> Option<IpAddr> {
     let (mut bytes, mut taken) = (vec![0; LONGEST], 0);

@@ -11,7 +11,7 @@ use crate::table::Route;
 use crate::tally::Tally;
 use crate::tunnel::UpgradeRequest;
 use crate::upload::{self, Rules, Upload};
-use crate::{forward_auth, path};
+use crate::{forward_auth, path, readiness};
 use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -56,6 +56,7 @@ pub(crate) async fn handle(
             response
         }
         Ok(Direction::Challenge(answer)) => reply::text(StatusCode::OK, answer),
+        Err(status) if readiness::is_check(&request, status) => readiness::answer(&connection),
         Err(status) => reply::own(status),
     };
     let status = response.status();
@@ -98,6 +99,9 @@ fn direct(
     }
     if request.method() == Method::CONNECT {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
+    }
+    if connection.is_only_for_checks {
+        return Err(StatusCode::NOT_FOUND);
     }
     let authority = authority(request).filter(|_| headers::is_plainly_framed(request.headers()));
     let authority = authority.ok_or(StatusCode::BAD_REQUEST)?;

@@ -6,11 +6,12 @@ use crate::limits::{Limits, Place, Places};
 use crate::login::Login;
 use crate::password::Checker;
 use crate::table::Table;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::SyncSender;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
@@ -20,6 +21,8 @@ pub(crate) struct Shared {
     pub(crate) checker: Checker,
     /// See [`shoal_model::ingress::ProxyHealth::arrivals`].
     pub(crate) arrivals: [AtomicU64; 2],
+    /// When a load balancer has last asked whether this node is in service.
+    pub(crate) checked_at: Mutex<Option<Instant>>,
     pub(crate) log: Option<SyncSender<String>>,
     /// Each listener and connection holds a receiver, so the channel closes with the last of them.
     pub(crate) is_stopping: watch::Sender<bool>,
@@ -39,4 +42,6 @@ pub(crate) struct Connection {
     pub(crate) is_stopping: watch::Receiver<bool>,
     pub(crate) place: Place,
     pub(crate) login: Login,
+    /// A load balancer has opened it without the PROXY protocol that it must speak. It may only check this node.
+    pub(crate) is_only_for_checks: bool,
 }

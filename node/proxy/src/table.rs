@@ -29,6 +29,7 @@ pub(crate) struct Table {
     pub(crate) settings: ProxySettings,
     pub(crate) router: Router<Arc<Route>>,
     pub(crate) challenges: BTreeMap<String, String>,
+    pub(crate) is_out_of_service: bool,
     routes: HashMap<RouteKey, Arc<Route>>,
     services: HashMap<ServiceId, Arc<Service>>,
 }
@@ -72,6 +73,7 @@ impl Table {
         let mut next = Self {
             settings: state.settings.clone(),
             challenges: state.challenges.clone(),
+            is_out_of_service: state.is_out_of_service,
             ..Self::default()
         };
         let logins = login_headers(state);

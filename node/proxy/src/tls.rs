@@ -18,6 +18,8 @@ pub(crate) struct Certificates {
     by_name: Mutex<Hosts<Arc<CertifiedKey>>>,
     /// Loading a key is costly, so only new ones are loaded.
     loaded: Mutex<BTreeMap<Host, (SiteCertificate, Arc<CertifiedKey>)>>,
+    /// For clients that name no site.
+    nameless: Mutex<Option<(SiteCertificate, Arc<CertifiedKey>)>>,
 }
 
 impl Certificates {
@@ -44,6 +46,24 @@ impl Certificates {
             by_name.entry(host.as_str()).or_insert(Arc::clone(key));
         }
         *self.by_name.lock() = by_name;
+    }
+
+    pub(crate) fn update_nameless(
+        &self,
+        wanted: Option<&SiteCertificate>,
+        problems: &mut Vec<String>,
+    ) {
+        let mut nameless = self.nameless.lock();
+        match wanted {
+            None => *nameless = None,
+            Some(wanted) if nameless.as_ref().is_some_and(|(old, _)| old == wanted) => {}
+            Some(wanted) => match load(wanted) {
+                Ok(key) => *nameless = Some((wanted.clone(), Arc::new(key))),
+                Err(error) => {
+                    problems.push(format!("the nameless certificate can't be used: {error}"))
+                }
+            },
+        }
     }
 
     pub(crate) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, rustls::Error> {
@@ -80,9 +100,13 @@ fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Erro
 }
 
 impl ResolvesServerCert for Certificates {
-    /// A client that names no known site gets no certificate, and so learns no name.
+    /// A client that names an unknown site gets no certificate, and one that names none gets a certificate of no site.
+    /// Neither learns a name.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let name = host_name(hello.server_name()?)?;
+        let Some(name) = hello.server_name() else {
+            return self.nameless.lock().as_ref().map(|(_, key)| Arc::clone(key));
+        };
+        let name = host_name(name)?;
         self.by_name.lock().matching(&name).next().cloned()
     }
 }

@@ -2,9 +2,12 @@
 
 use futures_util::future::{self, BoxFuture};
 use shoal_model::ingress::{PROXY_PORTS, ProxyHealth};
-use shoal_model::ingress_check::{CONNECT_TIMEOUT, IngressCheck, PortAccess};
+use shoal_model::ingress_check::{
+    CONNECT_TIMEOUT, IngressCheck, PROXY_TIMEOUT, PortAccess, ProxyCheck,
+};
 use shoal_overlay_net::local::firewall::Firewall;
 use std::net::IpAddr;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -15,6 +18,18 @@ pub trait OwnProxy: Send + Sync {
 
     /// Why it does not serve as it should.
     fn problem(&self) -> Option<String>;
+
+    /// The time since this daemon has started. The proxy may be older.
+    fn daemon_uptime(&self) -> Duration;
+}
+
+pub(crate) async fn check_proxy(proxy: &dyn OwnProxy) -> ProxyCheck {
+    let health = timeout(PROXY_TIMEOUT, proxy.health()).await.ok().flatten();
+    ProxyCheck {
+        is_serving: health.is_some(),
+        is_balanced: health.is_some_and(|health| health.is_balanced),
+        daemon_uptime: proxy.daemon_uptime(),
+    }
 }
 
 pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {

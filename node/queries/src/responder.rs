@@ -14,7 +14,7 @@ use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::automation::ReadTaskLoads;
 use shoal_model::error::printable;
-use shoal_model::ingress_check::{CheckIngress, ConnectToIngress};
+use shoal_model::ingress_check::{CheckIngress, CheckProxy, ConnectToIngress};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_spawn::AbortOnDropHandle;
@@ -65,6 +65,9 @@ impl OwnNode for Responder {
             }
             Method::CheckIngress => Box::pin(answer::<CheckIngress>(stream, async move |()| {
                 Ok(ingress::check(&*self.proxy).await)
+            })),
+            Method::CheckProxy => Box::pin(answer::<CheckProxy>(stream, async move |()| {
+                Ok(ingress::check_proxy(&*self.proxy).await)
             })),
             Method::ConnectToIngress => {
                 Box::pin(answer::<ConnectToIngress>(stream, async move |address| {

@@ -27,7 +27,7 @@ pub(crate) enum IngressCommand {
     Leave {
         /// Name or ID
         node: String,
-        /// Without a restart, it stays out for at least this long
+        /// Without a restart, it stays out for this long
         #[arg(long = "for", value_name = "DURATION", value_parser = seconds, default_value = "1h")]
         seconds: u64,
     },

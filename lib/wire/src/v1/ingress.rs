@@ -34,13 +34,14 @@ pub const RETURN: Endpoint = Endpoint::new(
 );
 
 words! {
-    /// How fit a node is for visitors. Of `serving`, `drained`, `recovering` and `leaving`, the nodes with the first that
+    /// How fit a node is for visitors. Of `serving`, `drained`, `recovering`, `blocked` and `leaving`, the nodes with the first that
     /// any node has are in service. An `idle` node runs no proxy.
     pub enum IngressStanding {
         Idle = "idle",
         Serving = "serving",
         Drained = "drained",
         Recovering = "recovering",
+        Blocked = "blocked",
         Leaving = "leaving",
         Failed = "failed",
     }
@@ -113,7 +114,7 @@ objects! {
 
     /// How a node is to leave.
     pub struct LeaveRequest {
-        /// Unless its daemon restarts, the node stays out of service for at least this long after it has left. The
+        /// Unless its daemon restarts, the node stays out of service for this long after it has left. The
         /// default is 300, and the bound a day.
         hold_seconds: Option<u64>,
     }

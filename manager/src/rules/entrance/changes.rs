@@ -1,13 +1,18 @@
 //! What users ask of the entrance.
 
-use super::members::is_ingress_node;
+use super::leaving::progress;
+use super::members::runs_proxy;
 use crate::rules::Failure;
 use crate::store::State;
-use shoal_model::entrance::{Departure, Entrance, EntranceChange, HOLD_MAX, WAIT_MAX};
+use shoal_model::entrance::{
+    Departure, Entrance, EntranceChange, HOLD_MAX, LeaveProgress, WAIT_MAX,
+};
 use shoal_model::{Node, NodeId, Timestamp};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
+
+const REPEAT_MARGIN: Duration = Duration::from_secs(60);
 
 /// Checks a user's change, and applies it to `entrance`.
 pub(crate) fn change(
@@ -37,27 +42,26 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Records that a node is to leave, and to stay out for `hold` after the longest wait. A request that is repeated while
-/// the node leaves changes nothing. A node that runs no proxy has nothing to leave.
+/// Records that a node is to leave, and says how far it has come. It stays out for at least `hold` after the wait. A node
+/// that runs no proxy has nothing to leave.
 pub(crate) fn depart(
     state: &State,
     entrance: &mut Entrance,
     node_id: NodeId,
     hold: Duration,
     now: Timestamp,
-) -> Result<(), Failure> {
+) -> Result<LeaveProgress, Failure> {
     check_time("the time out of service", hold, HOLD_MAX)?;
-    let has_proxy =
-        is_ingress_node(find(state, node_id)?) || entrance.members.contains_key(&node_id);
-    if !has_proxy || state.routes().next().is_none() {
-        return Ok(());
+    if !runs_proxy(state, find(state, node_id)?) || state.routes().next().is_none() {
+        return Ok(LeaveProgress::Left);
     }
-    let until = now.plus(entrance.settings.leave_timeout + hold);
+    // The margin keeps a caller that repeats its request from causing a write each time.
+    let until = now.plus(entrance.settings.leave_timeout + hold + REPEAT_MARGIN);
     let departure = entrance.departures.entry(node_id).or_insert(Departure { since: now, until });
     if departure.until < now.plus(hold) {
         departure.until = until;
     }
-    Ok(())
+    Ok(progress(state, entrance, node_id, now))
 }
 
 fn find(state: &State, node_id: NodeId) -> Result<&Node, Failure> {

@@ -56,7 +56,7 @@ fn awaited(
 pub(crate) fn is_settled(entrance: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
     let is_back = |member: &Member| match member.standing {
         Standing::Serving => !is_balancer_behind(entrance, member, now),
-        Standing::Drained => {
+        Standing::Drained | Standing::Blocked => {
             !(entrance.in_service().contains(&node_id) && is_balancer_behind(entrance, member, now))
         }
         Standing::Recovering | Standing::Leaving | Standing::Failed => false,

@@ -1,4 +1,4 @@
-//! The standing of each node that runs a proxy.
+//! Which nodes run a proxy, and whether the leader checks them.
 
 use crate::store::{State, role_now};
 use shoal_model::entrance::{Fault, Member, Standing};
@@ -13,6 +13,27 @@ pub fn is_ingress_node(node: &Node) -> bool {
         Some("false") => false,
         Some(_) | None => role_now(node) == NodeRole::Manager,
     }
+}
+
+/// Whether the node runs a proxy while there are routes. One that is demoted, or loses its label, keeps its proxy until it
+/// has left.
+pub(crate) fn runs_proxy(state: &State, node: &Node) -> bool {
+    is_ingress_node(node)
+        || state.entrance().is_some_and(|entrance| entrance.members.contains_key(&node.id))
+}
+
+/// Whether the node's proxy tells load balancers to use other nodes. It never does so if there are none, until its machine
+/// shuts down.
+pub(crate) fn is_out_of_service(state: &State, node: &Node) -> bool {
+    if node.is_shutting_down() {
+        return true;
+    }
+    if let Some(entrance) = state.entrance().filter(|entrance| !entrance.members.is_empty()) {
+        let in_service = entrance.in_service();
+        return !in_service.is_empty() && !in_service.contains(&node.id);
+    }
+    let is_serving = |other: &Node| is_ingress_node(other) && unchecked(other) == Standing::Serving;
+    at_rest(node) == Standing::Drained && state.nodes().any(|other| is_serving(other))
 }
 
 /// Whether anything follows the set of nodes in service. Only then does the leader check the proxies, and keep
@@ -35,25 +56,31 @@ pub(crate) fn assumed(state: &State) -> BTreeMap<NodeId, Member> {
     }
     let member = |node: &Node| {
         let fault = node.is_down().then_some(Fault::NodeDown);
-        let standing = match fault {
-            Some(_) => Standing::Failed,
-            None if node.is_shutting_down() => Standing::Leaving,
-            None => at_rest(node),
-        };
-        Member { fault, ..newcomer(standing, Timestamp::default()) }
+        Member { fault, ..newcomer(unchecked(node), Timestamp::default()) }
     };
     state.nodes().filter(|node| is_ingress_node(node)).map(|node| (node.id, member(node))).collect()
 }
 
+/// The standing of a node whose proxy is taken to serve.
+pub(crate) fn unchecked(node: &Node) -> Standing {
+    if node.is_down() {
+        Standing::Failed
+    } else if node.is_shutting_down() {
+        Standing::Leaving
+    } else {
+        at_rest(node)
+    }
+}
+
 /// The standing of a node with which nothing is wrong.
-fn at_rest(node: &Node) -> Standing {
+pub(super) fn at_rest(node: &Node) -> Standing {
     match node.spec.availability {
         Availability::Drain => Standing::Drained,
         Availability::Active | Availability::Pause => Standing::Serving,
     }
 }
 
-fn newcomer(standing: Standing, now: Timestamp) -> Member {
+pub(super) fn newcomer(standing: Standing, now: Timestamp) -> Member {
     Member {
         standing,
         since: now,

@@ -4,18 +4,23 @@
 //! in two functions: `members::is_followed`, so that the leader checks the proxies while it is set up, and
 //! `leaving::awaited`, so that a node waits for it.
 //!
-//! * `members` turns the checks of proxies into standings, and damps a node that flaps.
+//! * `members` says which nodes run a proxy, and what those tell a load balancer.
+//! * `standings` turns the checks of proxies into standings, and damps a node that flaps.
 //! * `leaving` says how far a node has come with leaving.
 //! * `changes` checks and applies what users ask for.
 
 mod changes;
 mod leaving;
 mod members;
+mod standings;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use changes::{change, depart};
 pub(crate) use leaving::{is_settled, progress};
 pub use members::is_ingress_node;
-pub(crate) use members::{assumed, is_followed};
+pub(crate) use members::{assumed, is_followed, is_out_of_service, runs_proxy, unchecked};
+pub(crate) use standings::{Evidence, Verdict, settle, watched};
 
 use crate::store::State;
 use shoal_model::Version;

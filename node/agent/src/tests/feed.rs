@@ -219,7 +219,13 @@ async fn tasks_with_open_requests_are_named_and_delay_no_acknowledgement() {
     let (_manager, mut feed) = setup.feed().await;
     setup.sink.draining.lock().insert(ID);
     let id = NodeId::from_bits(1);
-    let proxy = NetProxy { id, settings: Default::default(), reports_draining: true };
+    let proxy = NetProxy {
+        id,
+        settings: Default::default(),
+        reports_draining: true,
+        is_out_of_service: false,
+        is_followed: false,
+    };
     let begun = Instant::now();
     send(&mut feed, COMPLETE, 5, vec![NetChange::Put(NetRecord::Proxy(proxy))]).await;
     assert_eq!(feed.recv().await.unwrap(), Some(NetFeedRequest::Draining([ID].into())));

@@ -86,6 +86,7 @@ fn node_out(node: &IngressNodeView, now: Timestamp) -> wire::IngressNode {
             Some(Standing::Serving) => wire::IngressStanding::Serving,
             Some(Standing::Drained) => wire::IngressStanding::Drained,
             Some(Standing::Recovering) => wire::IngressStanding::Recovering,
+            Some(Standing::Blocked) => wire::IngressStanding::Blocked,
             Some(Standing::Leaving) => wire::IngressStanding::Leaving,
             Some(Standing::Failed) => wire::IngressStanding::Failed,
         },
@@ -110,6 +111,9 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
         (_, Some(LeaveProgress::Last), _) => "no fitter node can take its visitors".to_owned(),
         (_, _, Some(departure)) => {
             format!("it returns after a restart, or in {} s", departure.until.since(now).as_secs())
+        }
+        _ if member.standing == Standing::Blocked => {
+            "a firewall keeps visitors out: see `shoal status`".to_owned()
         }
         _ if member.standing == Standing::Recovering => {
             format!("it must serve for another {} s", member.steady_at.since(now).as_secs() + 1)

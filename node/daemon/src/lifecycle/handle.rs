@@ -4,7 +4,7 @@ use super::context::Context;
 use super::error::LifecycleError;
 use super::files::NodeFiles;
 use super::state::{SharedState, State};
-use super::{autolock, member, recovery, transitions};
+use super::{autolock, entrance, member, recovery, transitions};
 use crate::machine::Machine;
 use crate::options::NodeOptions;
 use futures_util::future::BoxFuture;
@@ -177,6 +177,14 @@ impl Lifecycle {
     /// Ends the transition in progress and refuses later ones. [`Self::shutdown`] must follow.
     pub(crate) fn interrupt(&self) {
         self.stopping.cancel();
+    }
+
+    /// Takes this node out of the ingress nodes in service, and waits until its proxy may stop.
+    pub(crate) async fn leave_entrance(&self) {
+        let state = self.state();
+        if let Some(member) = state.member() {
+            Box::pin(entrance::leave(member)).await;
+        }
     }
 
     /// Announces a restart and stops the node. Its containers and its membership stay. Later requests are refused.

@@ -1,6 +1,7 @@
 //! A node leaves its cluster for good. Its tasks stop before its membership ends, so that no slot runs twice.
 
 use super::context::Context;
+use super::entrance;
 use super::state::Member;
 use shoal_model::control::LeaveRequest;
 use shoal_model::error::chain;
@@ -18,6 +19,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn empty(node: &Context, member: &Member) {
     let drains = ask(member, LeaveRequest::Drain).await;
     if drains {
+        Box::pin(entrance::leave(member)).await;
         let emptied = tokio::time::timeout(DRAIN_MAX, member.agent.emptied()).await;
         match emptied {
             // No heartbeat may follow the good-bye, or the managers would consider the node alive.

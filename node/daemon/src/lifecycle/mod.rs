@@ -8,6 +8,7 @@ mod autolock;
 mod certificate;
 mod context;
 mod control_port;
+mod entrance;
 mod error;
 mod files;
 mod handle;

@@ -9,6 +9,7 @@ use shoal_model::ingress::ProxyHealth;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_overlay_net::Transport;
 use shoal_queries::OwnProxy;
+use std::time::{Duration, Instant};
 
 /// The access log, in the data root.
 const ACCESS_LOG: &str = "access.log";
@@ -24,15 +25,29 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
 }
 
 /// The proxy, for the questions of the leader.
-pub(crate) struct QueriedProxy(pub(crate) ProxyHandle);
+pub(crate) struct QueriedProxy {
+    proxy: ProxyHandle,
+    started: Instant,
+}
+
+impl QueriedProxy {
+    /// Is called as the daemon starts.
+    pub(crate) fn new(proxy: ProxyHandle) -> Self {
+        Self { proxy, started: Instant::now() }
+    }
+}
 
 impl OwnProxy for QueriedProxy {
     fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>> {
-        async move { Some(self.0.counters().await?.health) }.boxed()
+        async move { Some(self.proxy.counters().await?.health) }.boxed()
     }
 
     fn problem(&self) -> Option<String> {
-        self.0.problem()
+        self.proxy.problem()
+    }
+
+    fn daemon_uptime(&self) -> Duration {
+        self.started.elapsed()
     }
 }
 

@@ -12,6 +12,7 @@ mod links;
 mod logins;
 mod options;
 mod process;
+mod readiness;
 mod site;
 mod slow;
 mod smuggling;
