@@ -59,6 +59,18 @@ pub struct Certificate {
     /// The authority has refused for good to revoke one of the certificates of the last rotation.
     #[serde(default, with = "Added::<9, 161>")]
     pub has_unrevoked: bool,
+    /// What ingress nodes show until there is an `issued`.
+    #[serde(default, with = "Added::<9, 380>")]
+    pub temporary: Option<Temporary>,
+}
+
+/// A certificate that is signed by its own key. It proves nothing, but a CDN that insists on HTTPS needs a handshake to
+/// pass the authority's challenge on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Temporary {
+    pub der: Vec<u8>,
+    /// PKCS#8 DER of its key.
+    pub key_der: Redacted<Vec<u8>>,
 }
 
 /// A certificate that has a successor.
@@ -105,6 +117,8 @@ pub enum Source {
     Local,
     /// The secret with this name.
     Secret(String),
+    /// A copy of what is ordered for the wildcard with this name. It is not used below [`level::V0_2`].
+    Wildcard(String),
 }
 
 /// A certificate with its key.
@@ -253,6 +267,11 @@ impl Certificate {
         self.issued.as_ref().filter(|_| self.unused_since.is_none())
     }
 
+    /// What ingress nodes show while there is nothing to serve.
+    pub fn served_temporary(&self) -> Option<&Temporary> {
+        self.temporary.as_ref().filter(|_| self.issued.is_none() && self.unused_since.is_none())
+    }
+
     /// The token and the answer of the HTTP challenge that ingress nodes must know.
     pub fn http_challenge(&self) -> Option<(&str, &str)> {
         match self.order.as_ref()?.challenge.as_ref()? {
@@ -266,6 +285,7 @@ impl Certificate {
         let mut copy = self.clone();
         copy.issued.iter_mut().for_each(|issued| issued.key_der.0.clear());
         copy.order.iter_mut().for_each(|order| order.key_der.0.clear());
+        copy.temporary.iter_mut().for_each(|temporary| temporary.key_der.0.clear());
         copy
     }
 
@@ -291,6 +311,7 @@ impl Certificate {
         self.superseded.retain(|earlier| now < earlier.not_after);
         self.superseded.drain(..self.superseded.len().saturating_sub(EXPOSED_MAX - 1));
         self.issued = Some(next);
+        self.temporary = None;
     }
 
     /// An exposed certificate that is no longer served, and so can be revoked.
@@ -327,6 +348,9 @@ impl Certificate {
             (Some(trouble), _) => (state, Quote::new(&trouble.message)),
             (None, Source::Secret(secret)) => {
                 (format!("{state}: update the secret `{secret}`"), Quote::default())
+            }
+            (None, Source::Wildcard(wildcard)) => {
+                (format!("{state}: it waits for that of `{wildcard}`"), Quote::default())
             }
             (None, _) => (format!("{state}: it is being ordered"), Quote::default()),
         })
@@ -377,6 +401,13 @@ impl DnsProvider {
     }
 }
 
+impl Source {
+    /// Whether its certificates come from an ACME authority, directly or as copies.
+    pub fn is_ordered(&self) -> bool {
+        matches!(self, Self::Acme(_) | Self::Wildcard(_))
+    }
+}
+
 impl TsigAlgorithm {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Sha256, Self::Sha384, Self::Sha512];
@@ -410,6 +441,7 @@ impl fmt::Display for Source {
             Self::Acme(_) => f.write_str("acme"),
             Self::Local => f.write_str("local"),
             Self::Secret(name) => write!(f, "secret {name}"),
+            Self::Wildcard(name) => write!(f, "wildcard {name}"),
         }
     }
 }

@@ -86,7 +86,7 @@ impl Reconciler for CertificateController {
         });
         let own = self.own.get_or_insert_with(|| plan::own_certificates(state));
         let mut pass = objects::align(state, hosts, own, now.wall, ids).unwrap_or_else(|err| {
-            warn!(err = &err as &dyn std::error::Error, "the local authority failed");
+            warn!(err = &err as &dyn std::error::Error, "failed to make a certificate");
             Pass::default()
         });
         if pass.actions.is_empty() {
@@ -116,6 +116,9 @@ fn outdated_by(change: &Change, state: &State) -> Option<Outdated> {
         (.., Some(Entity::Service(_) | Entity::Cluster(_))) => Some(Outdated::Hosts),
         (.., Some(Entity::Certificate(_) | Entity::Issuers(_))) => Some(Outdated::Schedule),
         (old, new, _) if old.iter().chain(new).any(is_offered) => Some(Outdated::OwnCertificates),
+        (.., Some(Entity::Secret(secret))) if state.is_acme_secret(secret) => {
+            Some(Outdated::Schedule)
+        }
         _ => None,
     }
 }
@@ -134,27 +137,31 @@ impl CertificateController {
 
     /// Starts the attempts that are due, and has `pass` wake the loop when the next one is.
     fn start_due(&mut self, state: &State, now: Timestamp, pass: &mut Pass) {
-        let changed_at = state.issuers().map(|issuers| issuers.changed_at).unwrap_or_default();
+        let changed_at = plan::settings_changed_at(state);
         let settings = state.issuers().map(|issuers| issuers.settings.clone()).unwrap_or_default();
         let source = Source::Acme(settings.directory().to_owned());
         let instant = Instant::now();
         self.pauses.retain(|_, until| instant < *until);
         let mut due: Vec<(Work, Timestamp, &Certificate)> = Vec::new();
         for certificate in state.certificates() {
-            if certificate.source != source || self.attempts.contains(certificate.id) {
+            let is_shared = matches!(certificate.source, Source::Wildcard(_));
+            if !(certificate.source == source || is_shared)
+                || self.attempts.contains(certificate.id)
+            {
                 continue;
             }
             let after_pause = |work, wait: Duration| {
                 let until = self.pauses.get(&(certificate.id, work));
                 (until.map_or(wait, |until| wait.max(*until - instant)), work)
             };
-            let is_used = certificate.unused_since.is_none();
+            let orders_own = certificate.unused_since.is_none() && !is_shared;
+            let revocable = certificate.revocable().filter(|leaf| !plan::is_served(state, leaf));
             let is_at_rest = certificate.order.is_none() && now < plan::due_at(certificate);
             let order_wait = plan::attempt_at(certificate, changed_at).since(now);
             let works = [
-                is_used.then(|| after_pause(Work::Order, order_wait)),
-                certificate.revocable().map(|_| after_pause(Work::Revocation, Duration::ZERO)),
-                (is_used && is_at_rest).then(|| after_pause(Work::Advice, Duration::ZERO)),
+                orders_own.then(|| after_pause(Work::Order, order_wait)),
+                revocable.map(|_| after_pause(Work::Revocation, Duration::ZERO)),
+                (orders_own && is_at_rest).then(|| after_pause(Work::Advice, Duration::ZERO)),
             ];
             let Some(next) = works.into_iter().flatten().min() else { continue };
             match next {

@@ -12,6 +12,7 @@ mod plan;
 mod rotation;
 mod settings;
 mod web;
+mod wildcard;
 
 pub(crate) use controller::CertificateController;
 pub(crate) use rotation::rotate;

@@ -1,12 +1,12 @@
 //! Keeps one certificate object for each host of the routes, and fills those that need no outside authority.
 
-use super::plan;
 use super::settings::issuers_write;
+use super::{plan, wildcard};
 use crate::rules::{IdSource, Pass};
 use crate::store::State;
-use shoal_model::certificate::{Certificate, Issuers, Source};
+use shoal_model::certificate::{AcmeSettings, Certificate, Issued, Issuers, Source};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::{CertificateId, Meta, Timestamp, Version};
+use shoal_model::{CertificateId, Meta, Timestamp, Version, level};
 use shoal_transport::ca::site::{self, Site, SiteError};
 use std::collections::BTreeSet;
 
@@ -27,47 +27,29 @@ pub(super) fn align(
         if pass.actions.len() >= WRITES_MAX {
             return Ok(pass);
         }
-        let own = plan::best_own(own, host, now);
-        let source = plan::source_of(host, own, &issuers.settings);
         let stored = state.certificate_by_name(host);
+        let (source, given) = supply(state, hosts, own, &issuers.settings, host, now);
         let is_due = source == Source::Local
             && stored.is_none_or(|certificate| plan::due_at(certificate) <= now);
+        let needs_temporary = source.is_ordered()
+            && given.is_none()
+            && state.feature_level() >= level::V0_2
+            && stored.is_none_or(|stored| stored.issued.is_none() && stored.temporary.is_none());
         if let Some(stored) = stored
-            && (stored.source == source && stored.unused_since.is_none() && !is_due)
-            && own.is_none_or(|own| stored.issued.as_ref() == Some(own))
+            && (stored.source == source && stored.unused_since.is_none())
+            && !(is_due || needs_temporary)
+            && (given.is_none() || stored.issued == given)
         {
             if source == Source::Local {
                 pass.wake_after(plan::due_at(stored).since(now));
             }
             continue;
         }
-        let mut next = match stored {
-            Some(stored) if stored.source == source => {
-                Certificate { unused_since: None, ..stored.clone() }
-            }
-            _ => Certificate {
-                id: stored.map_or_else(
-                    || CertificateId::from_bits(ids.bits()),
-                    |certificate| certificate.id,
-                ),
-                meta: stored.map_or_else(Meta::default, |certificate| certificate.meta),
-                name: host.clone(),
-                source,
-                issued: stored.and_then(|certificate| certificate.issued.clone()),
-                order: None,
-                orders: 0,
-                ordered_at: Timestamp(0),
-                trouble: None,
-                unused_since: None,
-                exposed: Vec::new(),
-                superseded: stored
-                    .map(|certificate| certificate.superseded.clone())
-                    .unwrap_or_default(),
-                has_unrevoked: false,
-            },
-        };
-        if let Some(own) = own {
-            next.supersede(own.clone(), now);
+        let mut next = with_source(stored, host, source, ids);
+        if let Some(given) = given {
+            next.supersede(given, now);
+        } else if needs_temporary {
+            next.temporary = Some(site::temporary(host, now)?);
         } else if next.source == Source::Local {
             if let (None, Some(cluster)) = (&issuers.local_root, state.cluster()) {
                 issuers.local_root = Some(site::local_root(cluster.id, now)?);
@@ -86,6 +68,66 @@ pub(super) fn align(
         }
     }
     Ok(pass)
+}
+
+/// The source of a host's certificates, and the certificate that a secret or a wildcard has ready for it.
+fn supply(
+    state: &State,
+    hosts: &BTreeSet<String>,
+    own: &[Site],
+    settings: &AcmeSettings,
+    host: &str,
+    now: Timestamp,
+) -> (Source, Option<Issued>) {
+    let own = plan::best_own(own, host, now);
+    let source = plan::source_of(host, own, settings);
+    let may_share = source.is_ordered() && state.feature_level() >= level::V0_2;
+    let Some(name) = wildcard::above(host).filter(|name| may_share && hosts.contains(name)) else {
+        return (source, own.cloned());
+    };
+    let stored = state.certificate_by_name(host);
+    let shared = state.certificate_by_name(&name);
+    let is_relied_on = wildcard::is_relied_on(shared, stored, settings, now);
+    let copy = shared.and_then(|shared| wildcard::copy(shared, stored, is_relied_on, now));
+    (if is_relied_on { Source::Wildcard(name) } else { source }, copy)
+}
+
+/// The object of a host that a route needs. With a new source it keeps what it serves, and forgets its order.
+fn with_source(
+    stored: Option<&Certificate>,
+    host: &str,
+    source: Source,
+    ids: &dyn IdSource,
+) -> Certificate {
+    let is_shared = |source: &Source| matches!(source, Source::Wildcard(_));
+    match stored {
+        Some(stored) if stored.source == source => {
+            Certificate { unused_since: None, ..stored.clone() }
+        }
+        // The authority stays the same, so its limits and the pending revocations still count.
+        Some(stored)
+            if (stored.source.is_ordered() && source.is_ordered())
+                && (is_shared(&stored.source) || is_shared(&source)) =>
+        {
+            Certificate { source, order: None, trouble: None, unused_since: None, ..stored.clone() }
+        }
+        _ => Certificate {
+            id: stored.map_or_else(|| CertificateId::from_bits(ids.bits()), |stored| stored.id),
+            meta: stored.map_or_else(Meta::default, |stored| stored.meta),
+            name: host.to_owned(),
+            source,
+            issued: stored.and_then(|stored| stored.issued.clone()),
+            order: None,
+            orders: 0,
+            ordered_at: Timestamp(0),
+            trouble: None,
+            unused_since: None,
+            exposed: Vec::new(),
+            superseded: stored.map(|stored| stored.superseded.clone()).unwrap_or_default(),
+            has_unrevoked: false,
+            temporary: stored.and_then(|stored| stored.temporary.clone()),
+        },
+    }
 }
 
 /// What an authority gave or refused is remembered, so that removing and deploying a stack again and again orders

@@ -19,10 +19,10 @@ use instant_acme::{
 use rustls_pki_types::{CertificateDer, Der, PrivatePkcs8KeyDer};
 use shoal_http::Trust;
 use shoal_model::certificate::{
-    self, AcmeSettings, Certificate, Challenge, DnsSettings, Issued, Issuers, Order, Source,
+    self, AcmeSettings, Certificate, Challenge, DnsSettings, Issued, Issuers, Order,
 };
 use shoal_model::cluster::Redacted;
-use shoal_model::{Timestamp, error};
+use shoal_model::{Timestamp, Version, error};
 use shoal_transport::ca::site::{self, Site};
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,8 +113,11 @@ impl Attempt {
     /// Revokes an exposed certificate that has a successor. Returns the pause before the next one.
     pub(super) async fn revoke(mut self) -> Duration {
         let Some(leaf) = self.certificate.revocable().cloned() else { return STORE_PAUSE };
-        // No visitor must get a certificate that is revoked.
-        let ready = async { self.await_ingress().await.and(self.account().await) };
+        // No visitor must get a certificate that is revoked, and other hosts may have had copies of it.
+        let state = self.context.store.view();
+        let newest = state.certificates().map(|stored| stored.meta.version).max();
+        let newest = newest.unwrap_or(self.certificate.meta.version);
+        let ready = async { self.await_ingress(newest).await.and(self.account().await) };
         let Ok(account) = ready.await else { return FAILED_REVOCATION_PAUSE };
         let certificate = CertificateDer::from(leaf.as_slice());
         let reason = Some(RevocationReason::KeyCompromise);
@@ -296,15 +299,14 @@ impl Attempt {
                 tokio::time::sleep(dns.wait).await;
             }
             None => {
-                self.await_ingress().await?;
+                self.await_ingress(self.certificate.meta.version).await?;
                 self.check().await?;
             }
         }
         Ok(offered.set_ready().await?)
     }
 
-    async fn await_ingress(&self) -> Result<(), Setback> {
-        let version = self.certificate.meta.version;
+    async fn await_ingress(&self, version: Version) -> Result<(), Setback> {
         let deadline = Instant::now() + ACKNOWLEDGE_WAIT_MAX;
         let Err(late) = self.context.netfeeds.wait_confirmed(version, deadline).await else {
             return Ok(());
@@ -438,13 +440,13 @@ impl Attempt {
         self.context.propose_decided(&state, decide).await.map_err(|_| Setback::Store)
     }
 
-    /// Changes the newest version of the certificate, unless it no longer comes from this authority.
+    /// Changes the newest version of the certificate, unless its source has changed.
     async fn save(
         &mut self,
         change: impl Fn(&mut Certificate) + Send + Sync,
     ) -> Result<(), Setback> {
         let id = self.certificate.id;
-        let source = Source::Acme(self.settings.directory().to_owned());
+        let source = self.certificate.source.clone();
         let read = |state: &State| {
             let stored = state.certificate(id).filter(|certificate| certificate.source == source);
             stored.map(|certificate| Certificate::clone(certificate))

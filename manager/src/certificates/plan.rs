@@ -64,6 +64,20 @@ pub(super) fn source_of(host: &str, own: Option<&Issued>, settings: &AcmeSetting
     }
 }
 
+/// Whether any host serves this certificate, as its own or as a copy.
+pub(super) fn is_served(state: &State, leaf: &[u8]) -> bool {
+    let mut leaves = state.certificates().filter_map(|stored| stored.served()?.chain_der.first());
+    leaves.any(|served| served == leaf)
+}
+
+/// When the settings last changed, or a secret that they name, such as a provider's token.
+pub(super) fn settings_changed_at(state: &State) -> Timestamp {
+    let Some(issuers) = state.issuers() else { return Timestamp(0) };
+    let names = issuers.settings.secrets();
+    let secrets = names.filter_map(|name| state.secret_by_name(SecretKind::Secret, name));
+    secrets.map(|secret| secret.meta.updated_at).fold(issuers.changed_at, Ord::max)
+}
+
 /// When the certificate needs a successor from its source.
 pub(super) fn due_at(certificate: &Certificate) -> Timestamp {
     let current = certificate.issued.as_ref().filter(|issued| issued.source == certificate.source);
@@ -155,14 +169,14 @@ pub(super) fn advice_pause(issued: &Issued, asked: Option<Duration>) -> Duration
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use shoal_model::cluster::Redacted;
     use shoal_model::{CertificateId, Meta};
 
-    const START: Timestamp = Timestamp::from_seconds(1_800_000_000);
+    pub(in crate::certificates) const START: Timestamp = Timestamp::from_seconds(1_800_000_000);
 
-    fn wanted() -> Certificate {
+    pub(in crate::certificates) fn wanted() -> Certificate {
         Certificate {
             id: CertificateId::from_bits(1),
             meta: Meta::default(),
@@ -177,10 +191,11 @@ mod tests {
             exposed: Vec::new(),
             superseded: Vec::new(),
             has_unrevoked: false,
+            temporary: None,
         }
     }
 
-    fn issued(at: Timestamp, renewed_after: Duration) -> Issued {
+    pub(in crate::certificates) fn issued(at: Timestamp, renewed_after: Duration) -> Issued {
         Issued {
             chain_der: Vec::new(),
             key_der: Redacted(Vec::new()),

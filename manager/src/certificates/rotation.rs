@@ -12,7 +12,9 @@ use instant_acme::Error;
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use shoal_http::Trust;
 use shoal_model::Timestamp;
-use shoal_model::certificate::{Account, Certificate, EXPOSED_MAX, Issuers, KeyKind, Source};
+use shoal_model::certificate::{
+    Account, Certificate, EXPOSED_MAX, Issued, Issuers, KeyKind, Source,
+};
 use shoal_model::cluster::Redacted;
 use shoal_model::error::{chain, printable};
 use shoal_model::ingress::INGRESS_LABEL;
@@ -92,7 +94,7 @@ fn check_formers(state: &State, kind: KeyKind) -> Result<(), FormerManager> {
 fn own_certificates(state: &State) -> Vec<String> {
     let secrets = state.certificates().filter_map(|certificate| match &certificate.source {
         Source::Secret(name) => Some(name),
-        Source::Acme(_) | Source::Local => None,
+        Source::Acme(_) | Source::Local | Source::Wildcard(_) => None,
     });
     let warning = |name| {
         format!(
@@ -145,7 +147,9 @@ fn exposed(stored: &Certificate, now: Timestamp) -> Certificate {
     certificate.has_unrevoked = false;
     let earlier = certificate.superseded.drain(..).filter(|earlier| now < earlier.not_after);
     certificate.exposed.extend(earlier.map(|earlier| earlier.der));
-    if let Some(issued) = &mut certificate.issued {
+    // A copy is replaced and revoked together with the wildcard's own certificate.
+    let is_copy = |issued: &Issued| matches!(issued.source, Source::Wildcard(_));
+    if let Some(issued) = certificate.issued.as_mut().filter(|issued| !is_copy(issued)) {
         issued.renew_at = issued.renew_at.min(now);
         let leaf = issued.chain_der.first().filter(|leaf| !stored.exposed.contains(leaf));
         certificate.exposed.extend(leaf.filter(|_| issued.source == stored.source).cloned());

@@ -51,6 +51,11 @@ impl Handler for RenewCertificate {
                     "the certificate of `{name}` comes from the secret `{secret}`: update that"
                 )));
             }
+            if let Source::Wildcard(wildcard) = &certificate.source {
+                return Err(Failure::precondition(format!(
+                    "`{name}` has the certificate of `{wildcard}`: renew that"
+                )));
+            }
             certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);
             certificate.trouble = None;
             certificate.orders = certificate.orders.min(1);

@@ -59,9 +59,7 @@ impl Handler for RemoveSecret {
                 users.join(", ")
             )));
         }
-        let is_needed =
-            |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;
-        if call.state.issuers().is_some_and(|issuers| issuers.settings.secrets().any(is_needed)) {
+        if call.state.is_acme_secret(secret) {
             return Err(Failure::precondition(format!(
                 "secret '{}' is needed for ordering certificates or for DNS; change `shoal cert config` first",
                 secret.spec.name

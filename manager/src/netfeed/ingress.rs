@@ -4,7 +4,7 @@ use super::count::count;
 use crate::rules::entrance::{is_ingress_node, is_out_of_service, runs_proxy, unchecked};
 use crate::store::{Change, Entity, Route, State};
 use rustls_pki_types::PrivateKeyDer;
-use shoal_model::certificate::{Certificate, Issued};
+use shoal_model::certificate::Certificate;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::ObjectKey;
 use shoal_model::entrance::Standing;
@@ -62,20 +62,25 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
 }
 
 pub(super) fn site(stored: &Certificate) -> Option<NetSite> {
-    let certificate = stored.served().and_then(in_pem);
+    let certificate = match (stored.served(), stored.served_temporary()) {
+        (Some(issued), _) => in_pem(&issued.chain_der, &issued.key_der.0),
+        (None, Some(temporary)) => {
+            in_pem(std::slice::from_ref(&temporary.der), &temporary.key_der.0)
+        }
+        (None, None) => None,
+    };
     let challenge = stored.http_challenge().map(|(token, answer)| (token.into(), answer.into()));
     let host = stored.name.parse().ok().filter(|_| certificate.is_some() || challenge.is_some())?;
     Some(NetSite { id: stored.id, host, certificate, challenge })
 }
 
-fn in_pem(issued: &Issued) -> Option<SiteCertificate> {
-    let key = issued.key_der.0.as_slice();
+fn in_pem(chain_der: &[Vec<u8>], key: &[u8]) -> Option<SiteCertificate> {
     let label = match PrivateKeyDer::try_from(key).ok()? {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
         PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
         _ => "PRIVATE KEY",
     };
-    let chain = issued.chain_der.iter().map(|der| pem("CERTIFICATE", der)).collect();
+    let chain = chain_der.iter().map(|der| pem("CERTIFICATE", der)).collect();
     Some(SiteCertificate { chain, key: Redacted(pem(label, key)) })
 }
 

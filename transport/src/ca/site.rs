@@ -10,7 +10,7 @@ use der::{Decode, Encode};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use shoal_model::certificate::{Issued, PRIVATE_DOMAINS, Source};
+use shoal_model::certificate::{Issued, PRIVATE_DOMAINS, Source, Temporary};
 use shoal_model::cluster::{Redacted, RootCa};
 use shoal_model::{ClusterId, Timestamp};
 use std::time::Duration;
@@ -198,6 +198,22 @@ pub fn issue_local(root: &RootCa, host: &str, now: Timestamp) -> Result<Issued, 
     let subject = x509::name(&[(O, "Shoal")])?;
     let leaf = issuer.sign(subject, &key.public, period(now, LOCAL_VALIDITY)?, extensions)?;
     Ok(Site::new(vec![leaf.into()], &key.pkcs8_der, Source::Local)?.issued)
+}
+
+/// Makes a certificate for `host` that is signed by its own new key. Nobody trusts it, so it lasts as long as a root, and
+/// is never renewed.
+pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
+    let key = KeyPair::generate()?;
+    let name = x509::name(&[(CN, "Shoal temporary certificate")])?;
+    let extensions = vec![
+        critical(&BasicConstraints { ca: false, path_len_constraint: None })?,
+        extension(&ExtendedKeyUsage(vec![ID_KP_SERVER_AUTH]))?,
+        extension(&SubjectAltName(vec![dns_name(host)?]))?,
+    ];
+    let signer = RootKey::from_pkcs8_der(&key.pkcs8_der)?;
+    let issuer = Issuer { name: name.clone(), key: signer, identifier: None };
+    let der = issuer.sign(name, &key.public, period(now, super::ROOT_VALIDITY)?, extensions)?;
+    Ok(Temporary { der, key_der: Redacted(key.pkcs8_der) })
 }
 
 fn dns_name(host: &str) -> der::Result<GeneralName> {

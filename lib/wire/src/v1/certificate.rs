@@ -39,7 +39,7 @@ pub struct Certificate {
     pub host: String,
     /// `valid`, `renewing`, `pending`, `failing`, `expired` or `unused`.
     pub state: String,
-    /// Where the next one comes from: `acme`, `local` or `secret NAME`.
+    /// Where the next one comes from: `acme`, `local`, `secret NAME` or `wildcard NAME`.
     pub source: String,
     /// What is wrong or still awaited.
     pub problem: Option<String>,
@@ -54,6 +54,9 @@ pub struct Certificate {
     /// The authority has refused to revoke an old certificate in the last rotation.
     #[serde(default)]
     pub unrevoked: bool,
+    /// Until the first certificate is issued, ingress nodes show one that nobody trusts.
+    #[serde(default)]
+    pub temporary: bool,
 }
 
 words! {

@@ -132,6 +132,7 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
                 exposed: Vec::new(),
                 superseded: Vec::new(),
                 has_unrevoked: false,
+                temporary: None,
             };
             world.apply(vec![StoreAction::Create(Object::Certificate(Box::new(certificate)))]);
         }

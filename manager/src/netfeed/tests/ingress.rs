@@ -83,6 +83,7 @@ fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
         exposed: Vec::new(),
         superseded: Vec::new(),
         has_unrevoked: false,
+        temporary: None,
     })))]);
     fixture.follow();
     assert_eq!(fixture.term.missing(version), BTreeSet::from([node_id(3)]));

@@ -4,6 +4,7 @@ use crate::store::rules::Rules;
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use shoal_model::certificate::{Certificate, Issuers};
+use shoal_model::secret::{Secret, SecretKind};
 
 impl Indexed for Certificate {
     fn unique_name(&self) -> Option<Name<'_>> {
@@ -18,6 +19,12 @@ impl Indexed for Issuers {}
 impl Rules for Issuers {}
 
 impl State {
+    /// Whether the settings of certificates and of DNS name this secret.
+    pub(crate) fn is_acme_secret(&self, secret: &Secret) -> bool {
+        let mut names = self.issuers().into_iter().flat_map(|issuers| issuers.settings.secrets());
+        secret.spec.kind == SecretKind::Secret && names.any(|name| name == secret.spec.name)
+    }
+
     /// The certificate for a host, as routes name it.
     pub fn certificate_by_name(&self, host: &str) -> Option<&Certificate> {
         self.tables.certificates.by_name(Name::in_cluster(host)).map(|found| &**found)

@@ -112,6 +112,7 @@ fn certificate_out(certificate: &Certificate, now: Timestamp) -> wire::Certifica
             .map(Timestamp::rfc3339),
         rotating: !certificate.exposed.is_empty(),
         unrevoked: certificate.has_unrevoked,
+        temporary: certificate.served_temporary().is_some(),
     }
 }
 
