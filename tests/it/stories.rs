@@ -60,6 +60,16 @@ fn root_acme_copes_with_wrong_names_wildcards_and_an_authority_in_trouble() {
 }
 
 #[test]
+fn root_acme_works_behind_a_cdn_and_a_wildcard_spares_the_orders_of_its_names() {
+    with_cluster(1, 1, async |test| tell(test, "acme behind_cdn covered", &[]).await);
+}
+
+#[test]
+fn root_acme_proves_names_at_each_provider_of_dns_and_keeps_their_tokens_secret() {
+    with_cluster(1, 1, async |test| tell(test, "acme providers tokens", &[]).await);
+}
+
+#[test]
 fn root_acme_orders_and_limits_outlive_their_leader() {
     with_cluster(3, 1, async |test| tell(test, "acme killed limited", &[]).await);
 }

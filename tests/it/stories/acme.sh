@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Certificates from Pebble, which runs on worker1 with its DNS server. The arguments name the parts to play.
 . "${0%/*}/prelude.sh"
+. "${0%/*}/providers.sh"
 
 started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal cert ls; tail -n 20 pebble.log; } >&2; kill ${started[*]} 2>/dev/null; exit $failed' EXIT
@@ -36,6 +37,7 @@ cat >pebble.json <<END
   "profiles": {"long": {"description": "", "validityPeriod": 7776000}, "brief": {"description": "", "validityPeriod": 120}}}}
 END
 background dns pebble-challtestsrv -dnsserver "$ingress:53" -defaultIPv4 "$ingress" -defaultIPv6 '' -doh '' -http01 '' -https01 '' -tlsalpn01 ''
+test_dns=$!
 background front python3 "${0%/*}/acme_front.py"
 authority "$ingress:53"
 soon ask -k https://127.0.0.1:14443/dir
@@ -123,33 +125,9 @@ wildcards() {
   soon get a.hook.example.com
   is 1 count hook/cleanup
 
-  local key
-  key=$(head -c 32 /dev/urandom | base64)
-  printf '@ 10 SOA ns a 1 60 60 60 10\n@ 10 NS ns\nns 10 A 127.0.0.1\n' >example.org.zone
-  cat >knot.conf <<END
-server:
-  listen: 0.0.0.0@5353
-  rundir: $PWD
-database:
-  storage: $PWD
-key:
-  - id: shoal
-    algorithm: hmac-sha512
-    secret: $key
-acl:
-  - id: update
-    key: shoal
-    action: update
-zone:
-  - domain: example.org
-    storage: $PWD
-    acl: update
-END
-  background knot knotd -c knot.conf
-  soon has ns.example.org outside dig +short -p 5353 @127.0.0.1 example.org NS
+  tsig_algorithm=hmac-sha512 name_server example.org
   # The new authority does not know the account, so the cluster has to make another.
   authority 127.0.0.1:5353
-  printf %s "$key" | shoal secret create tsig -
   shoal cert config --dns-server "$ingress:5353" --dns-key shoal:tsig --dns-all
   # These two share one record.
   shoal svc update -d --route-add '*.shop.example.org:8080' --route-add shop.example.org:8080 shop
@@ -157,10 +135,134 @@ END
   shoal cert config --dns-algorithm hmac-sha512
   patiently get a.shop.example.org
   patiently get shop.example.org
-  is '' outside dig +short -p 5353 @127.0.0.1 _acme-challenge.shop.example.org TXT
+  is '' lookup _acme-challenge.shop.example.org TXT
 }
 # A refused order is followed by a minute's pause.
 patiently() { soon "$@" 2>/dev/null || soon "$@"; }
+
+behind_cdn() {
+  nsenter --net="$NETNS/manager1" python3 "${0%/*}/acme_cdn.py" "$ingress" >>cdn.log 2>&1 8>&- 9<&- &
+  started+=($!)
+  point cdn.example.com "$(docker node inspect -f '{{.Status.Addr}}' manager1)"
+  echo 503 0 order-plz >refuse
+  route cdn.example.com
+  soon get cdn.example.com -k
+  # The temporary certificate passes for nothing, and a name without a route gets none.
+  refused 'self-signed' get cdn.example.com
+  soon is 'failing true' cert cdn.example.com '{{.State}} {{.Temporary}}{{with .Issued}}issued{{end}}'
+  has 'has no certificate yet' shoal svc explain shop
+  refused '(35)' get stranger.example.com -k
+  rm refuse
+  soon get cdn.example.com
+  is 'valid false' cert cdn.example.com '{{.State}} {{.Temporary}}'
+}
+
+covered() {
+  local names=(--route-add '*.all.example.com:8080' --route-add a.all.example.com:8080) own
+  printf 'Bearer wrong' | shoal secret create hook -
+  shoal cert config --dns-hook "https://$ingress:14443/hook" --dns-hook-secret hook --dns-wait 0s
+  # A name does not depend on a wildcard that fails, and keeps what it has got.
+  shoal svc update -d "${names[@]}" shop
+  soon get a.all.example.com
+  own=$(served a.all.example.com)
+  printf 'Bearer open' | shoal secret update hook -
+  soon get any.all.example.com
+  is "$own" served a.all.example.com
+
+  before=$(orders)
+  route b.all.example.com
+  shoal cert renew a.all.example.com
+  for name in a b; do soon is 'valid wildcard *.all.example.com' cert $name.all.example.com '{{.State}} {{.Source}}'; done
+  refused 'renew that' shoal cert renew b.all.example.com
+  is "$before" orders
+  # One order replaces the key of all three names.
+  own=$(served b.all.example.com)
+  shoal svc update -d --route-rm cdn.example.com shop
+  shoal cert rotate sites
+  differs "$own" served b.all.example.com
+  is $((before + 1)) orders
+
+  # Without the wildcard's route, the names are served until they have their own.
+  echo 503 0 order-plz >refuse
+  shoal svc update -d --route-rm '*.all.example.com' shop
+  soon refused '(35)' get any.all.example.com
+  get b.all.example.com
+  rm refuse
+  own=$(served b.all.example.com)
+  soon differs "$own" served b.all.example.com
+  is acme cert b.all.example.com '{{.Source}}'
+}
+
+# Unbound takes the place of Pebble's DNS server, and asks Knot. No provider has the zone example.net.
+real_dns() {
+  local api zone
+  for api in cloudflare hetzner; do echo "_acme-challenge.$api 10 CNAME $api.hop.example.org."; done >example.net.zone
+  echo '_acme-challenge.rfc2136 10 CNAME rfc2136.end.example.org.' >>example.net.zone
+  name_server example.org example.net
+  provider_apis example.org
+  kill "$test_dns"
+  wait "$test_dns" || true
+  printf '%s\n' server: "interface: $ingress" 'access-control: 0.0.0.0/0 allow' 'do-not-query-localhost: no' 'cache-max-ttl: 0' \
+    'module-config: iterator' 'username: ""' 'chroot: ""' 'pidfile: ""' 'use-syslog: no' >unbound.conf
+  for zone in example.org example.net; do printf '%s\n' stub-zone: "name: $zone" 'stub-addr: 127.0.0.1@5353'; done >>unbound.conf
+  background unbound unbound -d -c "$PWD/unbound.conf"
+  soon has ns.example.org outside dig +short "@$ingress" example.org NS
+}
+
+providers() {
+  local api name
+  real_dns
+  # This answers for every name without records, but is not the alias of any.
+  owner_adds '*.example.org' CNAME example.net.
+  use_provider rfc2136 "$ingress" --dns-wait 0s --dns-all
+  shoal svc update -d --route-add rfc2136.example.net:8080 --route-add plain.example.org:8080 shop
+  soon get rfc2136.example.net
+  soon get plain.example.org
+
+  for api in cloudflare hetzner; do
+    owner_adds "_acme-challenge.$api.example.org" TXT '"theirs"'
+    owner_adds "$api.hop.example.org" CNAME "$api.end.example.org."
+    cp api.records before.records
+    use_provider $api "$ingress"
+    before=$(orders)
+    shoal svc update -d --route-add "*.$api.example.org:8080" --route-add "a.$api.example.org:8080" \
+      --route-add "$api.example.org:8080" --route-add "$api.example.net:8080" shop
+    for name in {a.,b.,}$api.example.org $api.example.net; do soon get "$name"; done
+    is $((before + 3)) orders
+    cmp api.records before.records >&2
+  done
+  no_match -v '^20' api.requests
+}
+
+tokens() {
+  refused 'and not the token' shoal cert config --dns-cloudflare "$(cat api.token)"
+  refused 'is needed for' shoal secret rm token
+  echo 307 >api.trouble
+  route moved.example.org
+  soon has 'a token follows no redirect' shoal svc explain shop
+  no_match elsewhere api.requests
+  echo 403 >api.trouble
+  shoal cert renew moved.example.org
+  soon has 'Hetzner denies access: not now, Bearer [redacted]' shoal svc explain shop
+
+  # After a status 429, no name and no command causes a request.
+  echo 429 3600 >api.trouble
+  shoal cert renew moved.example.org
+  soon has 'the limit of requests to Hetzner is reached' shoal svc explain shop
+  rm api.trouble
+  before=$(lines cat api.requests)
+  route later.example.org
+  soon has 'the limit of requests' cert later.example.org '{{.Problem}}'
+  is "$before" lines cat api.requests
+
+  { shoal cert config; shoal cert ls; shoal status || true; docker events --since 10m --until "$(this_moment)"; } >shown 2>&1
+  no_match -rF -D skip -f api.token shown "$HOSTS/worker1" "$HOSTS"/manager1/*.log
+  # A new token is tried at once.
+  openssl rand -hex 20 >api.token
+  shoal secret update token api.token
+  soon get moved.example.org
+  soon get later.example.org
+}
 
 down() {
   before=$(serial shop.example.org)
