@@ -201,3 +201,33 @@ fn changed(current: AcmeSettings, args: ConfigArgs) -> Result<AcmeSettings> {
         skip_check: args.skip_check.unwrap_or(current.skip_check),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at_cloudflare() -> DnsSettings {
+        DnsSettings {
+            cloudflare: Some("old".to_owned()),
+            api: Some("https://gateway.test".to_owned()),
+            wait_seconds: Some(5),
+            ..DnsSettings::default()
+        }
+    }
+
+    #[test]
+    fn another_provider_does_not_inherit_the_url() {
+        let hetzner = Some("new".to_owned());
+        let args = ConfigArgs { dns_hetzner: hetzner.clone(), ..ConfigArgs::default() };
+        let expected = DnsSettings { hetzner, wait_seconds: Some(5), ..DnsSettings::default() };
+        assert_eq!(changed_dns(at_cloudflare(), &args), expected);
+    }
+
+    #[test]
+    fn an_empty_value_removes_only_its_own_provider() {
+        let own = ConfigArgs { dns_cloudflare: Some(String::new()), ..ConfigArgs::default() };
+        assert_eq!(changed_dns(at_cloudflare(), &own), DnsSettings::default());
+        let other = ConfigArgs { dns_hetzner: Some(String::new()), ..ConfigArgs::default() };
+        assert_eq!(changed_dns(at_cloudflare(), &other), at_cloudflare());
+    }
+}
