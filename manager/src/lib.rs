@@ -67,6 +67,11 @@
 //!   which copies stay, and what a local prune must leave. It stores nothing, and the bytes of images never pass
 //!   through it.
 //!
+//! # Floating addresses
+//!
+//! `floating` gives the ingress nodes their orders about floating addresses, and has a provider assign those that need it.
+//! A new holder is stored before anybody hears of it, and each order follows a check that this manager still leads.
+//!
 //! # Volumes
 //!
 //! `loops::volume_stream` sends each node its orders about volumes and receives its reports, which `volume_feeds` holds.
@@ -115,6 +120,7 @@ pub mod control;
 pub mod dispatcher;
 mod entrance_checks;
 pub mod events;
+mod floating;
 mod images;
 mod ingress_checks;
 mod issuer;

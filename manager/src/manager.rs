@@ -416,6 +416,8 @@ impl ManagerHandle {
         let connector = Arc::clone(&parts.connector);
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
         if let Some(sources) = &parts.sources {
+            let floating = crate::floating::run(parts.context.clone(), sources.nodes.clone());
+            parts.tasks.spawn(floating.boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
             parts.tasks.spawn(
                 crate::ingress_checks::run(parts.context.clone(), sources.nodes.clone()).boxed(),

@@ -164,6 +164,8 @@ kinds! {
     RouteUnanswered = "route_unanswered",
     /// Visitors can't reach port 80 or 443 of an ingress node, or there is no such node.
     RoutePortsClosed = "route_ports_closed",
+    /// A floating address has no node that serves it, its provider does not assign it, or another machine answers for it.
+    FloatingAddressFailing = "floating_address_failing",
 }
 
 impl ConditionKind {

@@ -3,6 +3,7 @@
 //! The leader checks the proxies and stores a [`Standing`] for each ingress node. DNS records, floating addresses and the
 //! path for load balancers all follow [`Entrance::in_service_among`].
 
+use crate::floating::{FloatingAddress, FloatingView, Mover};
 use crate::{Meta, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ pub struct Entrance {
     pub members: BTreeMap<NodeId, Member>,
     /// The nodes that were asked to leave.
     pub departures: BTreeMap<NodeId, Departure>,
+    pub floating: BTreeMap<IpAddr, FloatingAddress>,
 }
 
 /// The user's settings for the entrance.
@@ -136,11 +138,23 @@ impl Entrance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntranceChange {
     /// Replaces the confirmed addresses of a node.
-    Addresses { node_id: NodeId, addresses: BTreeSet<IpAddr> },
+    Addresses {
+        node_id: NodeId,
+        addresses: BTreeSet<IpAddr>,
+    },
     /// Sets those of the [`EntranceSettings`] that are given.
-    Times { leave_timeout: Option<Duration>, balancer_delay: Option<Duration> },
+    Times {
+        leave_timeout: Option<Duration>,
+        balancer_delay: Option<Duration>,
+    },
     /// Ends the [`Departure`] of a node, if it has one.
     Return(NodeId),
+    /// Adds a floating address, or changes its mover.
+    PutFloating {
+        address: IpAddr,
+        mover: Mover,
+    },
+    RemoveFloating(IpAddr),
 }
 
 /// What still sends visitors to a node that is leaving.
@@ -185,12 +199,13 @@ impl LeaveProgress {
     }
 }
 
-/// The entrance, as users see it. It holds no secret.
+/// The entrance, as users see it. Only its quotes may hold a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntranceView {
     pub settings: EntranceSettings,
     /// The ingress nodes, and the others that have a confirmed address, by name.
     pub nodes: Vec<IngressNodeView>,
+    pub floating: Vec<FloatingView>,
 }
 
 /// One node of an [`EntranceView`].

@@ -18,6 +18,7 @@
 //!   computes the same times.
 //! * `route_defaults` says how a service is updated where its spec is silent.
 //! * `entrance` holds the ingress nodes that are in service, which DNS records and floating addresses follow.
+//! * `floating` has those addresses, and the orders that nodes get about them.
 //! * `template` expands the placeholders in a spec.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
@@ -54,6 +55,7 @@ pub mod entrance;
 pub mod error;
 pub mod event;
 pub mod fence;
+pub mod floating;
 mod go_template;
 pub mod hash;
 pub mod history;

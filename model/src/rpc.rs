@@ -79,6 +79,8 @@ pub enum Method {
     ConnectToIngress = 112,
     /// Whether the node's proxy serves ([`crate::ingress_check::CheckProxy`]).
     CheckProxy = 120,
+    /// The floating addresses that the node is to hold ([`crate::floating::HoldAddresses`]).
+    HoldAddresses = 130,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -99,7 +101,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -133,6 +135,7 @@ impl Method {
         Self::VolumeSnapshot,
         Self::ListBackups,
         Self::ReadBackup,
+        Self::HoldAddresses,
         Self::RequestHistory,
         Self::CheckIngress,
         Self::CheckProxy,
@@ -174,6 +177,7 @@ impl Method {
             | Self::TakeImage
             | Self::ListBackups
             | Self::ReadBackup
+            | Self::HoldAddresses
             | Self::RequestHistory
             | Self::CheckIngress
             | Self::CheckProxy

@@ -60,6 +60,11 @@ impl InstanceTag {
         0x5300_0000 | (fnv(self.0.as_bytes()) & 0xff_ffff) as u32
     }
 
+    /// Whether the number is the [`Self::link_group`] of any instance.
+    pub(crate) const fn is_mark(number: u32) -> bool {
+        number >> 24 == 0x53
+    }
+
     pub(crate) fn parse(text: &str) -> Option<Self> {
         (text.len() == Self::LEN).then(|| Self(text.to_owned()))
     }

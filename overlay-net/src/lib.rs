@@ -18,6 +18,7 @@
 //!   the containers' resolvers, and it answers probes.
 //! * `dns` answers the names that come from the managers and from the engine.
 //! * `probe` finds the peers that this node can't reach. It probes only a few of them while the node sends no traffic.
+//! * `floating` holds the floating addresses that the leader gives to this node, and announces them on their links.
 //! * `memory` saves what the daemon has learnt about its peers for the next daemon. The file is only a hint.
 //! * `overlay` has the handle that ties these together, and the loop that applies the latest state.
 //!
@@ -29,8 +30,8 @@
 //!
 //! # Invariants
 //!
-//! * Every kernel object that Shoal makes is marked as its own, by the instance's tag in its name, by its link group or
-//!   by its origin. Only such objects are ever deleted.
+//! * Every kernel object that Shoal makes is marked as its own, by the instance's tag in its name, by its link group, by
+//!   its origin or, for a floating address, by its metric. Only such objects are ever deleted.
 //! * Applying a plan a second time changes nothing.
 //! * Planning only the services that have changed (`NetState::changed_parts`) gives the same result as planning all.
 //! * The node of a task checks every packet that another node sends to that task (`plan/entrances.rs`). It does not
@@ -41,6 +42,7 @@ pub mod apply;
 pub mod check;
 mod conntrack;
 pub mod dns;
+mod floating;
 mod host_addresses;
 mod instance_tag;
 pub mod local;
@@ -57,6 +59,7 @@ mod socket;
 
 pub use check::{NodeNetCheck, PeerCheck, PeerPath};
 pub use dns::DnsOptions;
+pub use floating::{FloatingError, FloatingHandle, forget_floating_addresses};
 pub use instance_tag::InstanceTag;
 pub use local::netns;
 pub use local::{LocalNet, LocalNetError};

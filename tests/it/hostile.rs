@@ -141,6 +141,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         }
         Method::CheckProxy => vec![frames!(())],
         Method::ConnectToIngress => vec![frames!(std::net::IpAddr::from([127, 0, 0, 1]))],
+        Method::HoldAddresses => vec![frames!(shoal_model::floating::FloatingOrders::default())],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],

@@ -9,6 +9,7 @@
 mod backups;
 mod cluster;
 mod failover;
+mod floating;
 mod inputs;
 mod jobs;
 pub(crate) mod lost_quorum;
@@ -37,6 +38,7 @@ pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
             let mut found = cluster::of_cluster(inputs, cluster);
             found.push(routes::unreviewed(inputs));
             found.push(ports::closed(inputs));
+            found.push(floating::failing(inputs));
             found
         }),
         Subject::Node(id) => state.node(id).map(|node| cluster::of_node(inputs, node)),

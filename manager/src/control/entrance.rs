@@ -5,7 +5,9 @@ use crate::rules::Failure;
 use crate::rules::entrance::{self, is_followed};
 use crate::store::State;
 use shoal_model::control::request::{ChangeEntrance, GetEntrance, LeaveEntrance, LeaveForShutdown};
-use shoal_model::entrance::{EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing};
+use shoal_model::entrance::{
+    EntranceChange, EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing,
+};
 use shoal_model::{Availability, Node, Timestamp};
 
 impl Handler for GetEntrance {
@@ -16,6 +18,9 @@ impl Handler for GetEntrance {
 
 impl Handler for ChangeEntrance {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        if let EntranceChange::PutFloating { mover, .. } = &*self.0 {
+            crate::floating::check_mover(call.state, mover)?;
+        }
         let decide = |state: &State| {
             let mut changed = entrance::current(state);
             entrance::change(state, &mut changed, &self.0)?;
@@ -88,5 +93,6 @@ fn view(state: &State, now: Timestamp) -> EntranceView {
     let listed = state.nodes().filter(|node| is_listed(node));
     let mut nodes: Vec<_> = listed.map(|node| node_view(node)).collect();
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
-    EntranceView { settings: shown.settings, nodes }
+    let floating = entrance::floating_views(state, &shown);
+    EntranceView { settings: shown.settings, nodes, floating }
 }

@@ -65,6 +65,16 @@ impl Handler for RemoveSecret {
                 secret.spec.name
             )));
         }
+        let mut floating = call.state.entrance().into_iter().flat_map(|found| &found.floating);
+        let user = floating
+            .find(|(_, user)| !user.is_removed && user.mover.secret().is_some_and(is_needed));
+        if let Some((address, _)) = user {
+            return Err(Failure::precondition(format!(
+                "secret '{}' is needed to move the floating address `{address}`: give that another one \
+                 with `shoal ingress floating add` first",
+                secret.spec.name
+            )));
+        }
         if let Some(route) = call.state.route_secret_users(secret).next() {
             return Err(Failure::precondition(format!(
                 "{} '{}' is in use by route `{}` of service `{}`: change or remove that route first",

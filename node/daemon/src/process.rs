@@ -249,6 +249,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         usage: Recorder::new(data_root),
         requests: RequestRecorder::new(data_root),
         proxy: Arc::new(crate::linux::QueriedProxy::new(proxy.clone())),
+        floating: overlay.floating.clone(),
         runtime: tokio::runtime::Handle::current(),
     };
     let this_node = ThisNode { responder, tunnels };

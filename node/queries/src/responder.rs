@@ -13,10 +13,11 @@ use shoal_history::events::Journal;
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::automation::ReadTaskLoads;
-use shoal_model::error::printable;
+use shoal_model::error::{chain, printable};
+use shoal_model::floating::HoldAddresses;
 use shoal_model::ingress_check::{CheckIngress, CheckProxy, ConnectToIngress};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_overlay_net::NodeNetCheck;
+use shoal_overlay_net::{FloatingHandle, NodeNetCheck};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::query::{OwnNode, answer};
 use shoal_transport::{RpcStream, StreamError};
@@ -40,6 +41,7 @@ pub struct Responder {
     pub usage: Recorder,
     pub requests: RequestRecorder,
     pub proxy: Arc<dyn OwnProxy>,
+    pub floating: FloatingHandle,
     /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the bulk port.
     pub runtime: Handle,
 }
@@ -72,6 +74,12 @@ impl OwnNode for Responder {
             Method::ConnectToIngress => {
                 Box::pin(answer::<ConnectToIngress>(stream, async move |address| {
                     Ok(ingress::connect(address).await)
+                }))
+            }
+            Method::HoldAddresses => {
+                Box::pin(answer::<HoldAddresses>(stream, async move |orders| {
+                    let report = self.floating.obey(&orders).await;
+                    report.map_err(|err| RpcError::new(ErrorCode::Unavailable, chain(&err)))
                 }))
             }
             Method::Resources => Box::pin(self.serve_resources(stream)),

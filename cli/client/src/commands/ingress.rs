@@ -3,7 +3,7 @@
 use crate::args::alert::TableArgs;
 use crate::args::ingress::{IngressCommand, UpdateArgs};
 use crate::client::Client;
-use crate::commands::{departure, print, print_objects};
+use crate::commands::{departure, floating, print, print_objects};
 use crate::error::Result;
 use crate::render::human;
 use crate::render::list::{self, Column, ListStyle};
@@ -27,6 +27,7 @@ const COLUMNS: &[Column] = &[
 pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result<()> {
     match command {
         IngressCommand::Ls(args) => ls(client, &args).await,
+        IngressCommand::Floating(command) => floating::dispatch(client, command).await,
         IngressCommand::Address { node, addresses, rm: _ } => {
             let body = PublicAddresses { addresses };
             client.v1(&SET_ADDRESSES, &[&node]).body(&body).send().await?;

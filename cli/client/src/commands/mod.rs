@@ -18,6 +18,7 @@ pub(crate) mod departure;
 mod dispatch;
 mod events;
 mod explain;
+mod floating;
 pub(crate) mod image;
 mod ingress;
 mod inspect;

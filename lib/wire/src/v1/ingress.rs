@@ -33,7 +33,35 @@ pub const RETURN: Endpoint = Endpoint::new(
     "Lets a node that was taken out of service serve again.",
 );
 
+pub const PUT_FLOATING: Endpoint<(), (), FloatingSpec> = Endpoint::new(
+    Method::Put,
+    "/ingress/floating/{name}",
+    "Adds the floating address that the path names, or changes what moves it. `GET /ingress` shows when a node holds it.",
+);
+
+pub const REMOVE_FLOATING: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/ingress/floating/{name}",
+    "Removes a floating address. It is listed as `removing` until no node has it any more.",
+);
+
 words! {
+    /// What makes the packets of a floating address arrive at its holder: an announcement on a shared link, Hetzner's Cloud
+    /// API, or the user's own hook.
+    pub enum FloatingMover {
+        Link = "link",
+        Hetzner = "hetzner",
+        Hook = "hook",
+    }
+
+    /// A floating address is `pending` until it has a holder, and `moving` until its packets arrive there.
+    pub enum FloatingState {
+        Pending = "pending",
+        Moving = "moving",
+        Held = "held",
+        Removing = "removing",
+    }
+
     /// How fit a node is for visitors. Of `serving`, `drained`, `recovering`, `blocked` and `leaving`, the nodes with the first that
     /// any node has are in service. An `idle` node runs no proxy.
     pub enum IngressStanding {
@@ -61,6 +89,7 @@ objects! {
     pub struct Ingress {
         /// The ingress nodes, and the others that have a confirmed address, by name.
         nodes: Vec<IngressNode>,
+        floating: Vec<FloatingAddress>,
         /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to other nodes.
         leave_timeout_seconds: u64,
         /// The time that a load balancer needs to notice that a node has left or returned.
@@ -87,6 +116,36 @@ objects! {
         leaving: Option<Leaving>,
         /// It has returned from its last absence, and a load balancer has had the time to notice.
         settled: bool,
+    }
+
+    /// An address that is on one ingress node at a time.
+    pub struct FloatingAddress {
+        address: String,
+        mover: FloatingMover,
+        /// The network interface, if the user has named one.
+        interface: Option<String>,
+        state: FloatingState,
+        /// The name of the node that holds it.
+        node: Option<String>,
+        /// When that node was chosen.
+        since: Option<String>,
+        /// The nodes that could take it over now.
+        standby: Vec<String>,
+        /// Earlier holders that have not yet said that they gave it up.
+        former: Vec<String>,
+        problem: Option<String>,
+    }
+
+    /// What moves a floating address.
+    pub struct FloatingSpec {
+        mover: FloatingMover,
+        /// For `link`: the network interface. The default is the one whose network contains the address.
+        interface: Option<String>,
+        /// For `hook`: its URL. For `hetzner`: another URL of the API.
+        #[serde(rename = "URL")]
+        url: Option<String>,
+        /// The name of a secret. For `hetzner` it holds the token, and for `hook` the value of `Authorization`.
+        secret: Option<String>,
     }
 
     /// How far a node has come with leaving.

@@ -1,5 +1,6 @@
 //! What users ask of the entrance.
 
+use super::floating_settings;
 use super::leaving::progress;
 use super::members::runs_proxy;
 use crate::rules::Failure;
@@ -38,6 +39,15 @@ pub(crate) fn change(
         EntranceChange::Return(node_id) => {
             entrance.departures.remove(node_id);
         }
+        EntranceChange::PutFloating { address, .. } if !can_be_visited(*address) => {
+            return Err(Failure::invalid(format!(
+                "visitors can't connect to `{address}`, so it can't be a floating address"
+            )));
+        }
+        EntranceChange::PutFloating { address, mover } => {
+            floating_settings::put(state, entrance, *address, mover)?;
+        }
+        EntranceChange::RemoveFloating(address) => floating_settings::remove(entrance, *address)?,
     }
     Ok(())
 }
@@ -93,6 +103,11 @@ fn check_addresses(
         if !can_be_visited(*address) {
             return Err(Failure::invalid(format!(
                 "visitors can't reach node `{name}` at `{address}`: give the address that they connect to"
+            )));
+        }
+        if entrance.floating.contains_key(address) {
+            return Err(Failure::precondition(format!(
+                "`{address}` is a floating address: give one that only node `{name}` ever has"
             )));
         }
         let mut others = entrance.addresses.iter().filter(|(id, _)| **id != node.id);

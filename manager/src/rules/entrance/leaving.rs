@@ -1,5 +1,6 @@
 //! When a node that leaves the set may stop its proxy.
 
+use super::floating::is_moving_from;
 use crate::store::State;
 use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, Standing};
 use shoal_model::{NodeId, Timestamp};
@@ -48,7 +49,10 @@ fn awaited(
     now: Timestamp,
 ) -> Option<Awaited> {
     let member = entrance.members.get(&node_id)?;
-    let clauses = [is_balancer_behind(entrance, member, now).then_some(Awaited::LoadBalancer)];
+    let clauses = [
+        is_moving_from(entrance, node_id).then_some(Awaited::FloatingAddress),
+        is_balancer_behind(entrance, member, now).then_some(Awaited::LoadBalancer),
+    ];
     clauses.into_iter().flatten().next()
 }
 

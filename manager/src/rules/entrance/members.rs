@@ -44,6 +44,7 @@ pub(crate) fn is_followed(state: &State) -> bool {
         // DNS records name only confirmed addresses.
         !entrance.addresses.is_empty(),
         !entrance.departures.is_empty(),
+        entrance.floating.values().any(|floating| !floating.is_removed),
         entrance.members.values().any(|member| member.is_balanced),
     ];
     followers.contains(&true)

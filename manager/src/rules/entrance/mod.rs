@@ -7,9 +7,12 @@
 //! * `members` says which nodes run a proxy, and what those tell a load balancer.
 //! * `standings` turns the checks of proxies into standings, and damps a node that flaps.
 //! * `leaving` says how far a node has come with leaving.
+//! * `floating` chooses the holder of each floating address, and `floating_settings` adds, removes and shows them.
 //! * `changes` checks and applies what users ask for.
 
 mod changes;
+pub(crate) mod floating;
+mod floating_settings;
 mod leaving;
 mod members;
 mod standings;
@@ -17,6 +20,7 @@ mod standings;
 mod tests;
 
 pub(crate) use changes::{change, depart};
+pub(crate) use floating_settings::{floating_views, own_addresses};
 pub(crate) use leaving::{is_settled, progress};
 pub use members::is_ingress_node;
 pub(crate) use members::{assumed, is_followed, is_out_of_service, runs_proxy, unchecked};

@@ -82,6 +82,7 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         Frame::Secrets(it) => Frame::Secrets(it.redacted()),
         Frame::Certificates(all) => Frame::Certificates(all.redacted()),
         Frame::Issuers(issuers) => Frame::Issuers(issuers.redacted()),
+        Frame::Entrance(view) => Frame::Entrance(view.redacted()),
         Frame::End
         | Frame::SecretFound(_)
         | Frame::Node(_)
@@ -89,10 +90,18 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         | Frame::Network(_)
         | Frame::Networks(_)
         | Frame::Silences(_)
-        | Frame::Entrance(_)
         | Frame::NetworkCheck(_) => frame,
         _ => return None,
     })
+}
+
+impl Redact for shoal_model::entrance::EntranceView {
+    fn redacted(mut self) -> Self {
+        for floating in &mut self.floating {
+            floating.quote = shoal_model::quote::Quote::default();
+        }
+        self
+    }
 }
 
 impl Redact for WatchEvent {

@@ -6,10 +6,13 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
+use shoal_model::certificate::ApiAccess;
 use shoal_model::control::request::{ChangeEntrance, FindNode, GetEntrance, LeaveEntrance};
 use shoal_model::entrance::{
     EntranceChange, Fault, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing,
 };
+use shoal_model::floating::{FloatingView, Mover, MoverKind};
+use shoal_model::quote::with_quote;
 use shoal_model::{NodeId, Timestamp};
 use shoal_wire::v1::ingress as wire;
 use std::net::IpAddr;
@@ -22,6 +25,8 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::SET_ADDRESSES, Write, set_addresses),
         v1(&wire::LEAVE, Write, leave),
         v1(&wire::RETURN, Write, come_back),
+        v1(&wire::PUT_FLOATING, Write, put_floating),
+        v1(&wire::REMOVE_FLOATING, Write, remove_floating),
     ]
 }
 
@@ -30,6 +35,7 @@ async fn show(api: Api, _: V1) -> ApiResult<wire::Ingress> {
     let now = SystemTime::now().into();
     Ok(wire::Ingress {
         nodes: view.nodes.iter().map(|node| node_out(node, now)).collect(),
+        floating: view.floating.iter().map(floating_out).collect(),
         leave_timeout_seconds: view.settings.leave_timeout.as_secs(),
         balancer_delay_seconds: view.settings.balancer_delay.as_secs(),
     })
@@ -42,14 +48,8 @@ async fn update(api: Api, call: V1<(), wire::IngressUpdate>) -> ApiResult<()> {
 }
 
 async fn set_addresses(api: Api, call: V1<(), wire::PublicAddresses>) -> ApiResult<()> {
-    let parse = |text: &String| {
-        text.parse::<IpAddr>().map_err(|_| {
-            ApiError::bad_request(format!(
-                "`{text}` is not an IP address: write one such as 203.0.113.7 or 2001:db8::7"
-            ))
-        })
-    };
-    let addresses = call.body.addresses.iter().map(parse).collect::<ApiResult<_>>()?;
+    let addresses = call.body.addresses.iter().map(|text| address_in(text));
+    let addresses = addresses.collect::<ApiResult<_>>()?;
     let node_id = node_id(&api, call.name).await?;
     change(&api, EntranceChange::Addresses { node_id, addresses }).await
 }
@@ -63,6 +63,37 @@ async fn leave(api: Api, call: V1<(), wire::LeaveRequest>) -> ApiResult<wire::Le
 async fn come_back(api: Api, call: V1) -> ApiResult<()> {
     let node_id = node_id(&api, call.name).await?;
     change(&api, EntranceChange::Return(node_id)).await
+}
+
+async fn put_floating(api: Api, call: V1<(), wire::FloatingSpec>) -> ApiResult<()> {
+    let address = address_in(&call.name)?;
+    let wire::FloatingSpec { mover, interface, url, secret } = call.body;
+    let mover = match (mover, interface, url, secret) {
+        (wire::FloatingMover::Link, interface, None, None) => Mover::Link { interface },
+        (wire::FloatingMover::Hetzner, None, url, Some(secret)) => {
+            Mover::Hetzner(ApiAccess { secret, url })
+        }
+        (wire::FloatingMover::Hook, None, Some(url), secret) => Mover::Hook { url, secret },
+        _ => {
+            return Err(ApiError::bad_request(
+                "the mover `link` takes only `Interface`; `hetzner` needs `Secret`, `hook` needs `URL`, \
+                 and neither takes `Interface`",
+            ));
+        }
+    };
+    change(&api, EntranceChange::PutFloating { address, mover }).await
+}
+
+async fn remove_floating(api: Api, call: V1) -> ApiResult<()> {
+    change(&api, EntranceChange::RemoveFloating(address_in(&call.name)?)).await
+}
+
+fn address_in(text: &str) -> ApiResult<IpAddr> {
+    text.parse().map_err(|_| {
+        ApiError::bad_request(format!(
+            "`{text}` is not an IP address: write one such as 203.0.113.7 or 2001:db8::7"
+        ))
+    })
 }
 
 async fn change(api: &Api, change: EntranceChange) -> ApiResult<()> {
@@ -135,4 +166,27 @@ fn leaving_out(progress: LeaveProgress) -> wire::Leaving {
     };
     let awaited = awaited.map(|awaited| awaited.to_string());
     wire::Leaving { state, awaited, seconds_left: time_left.as_secs() }
+}
+
+fn floating_out(view: &FloatingView) -> wire::FloatingAddress {
+    wire::FloatingAddress {
+        address: view.address.to_string(),
+        mover: match view.mover {
+            MoverKind::Link => wire::FloatingMover::Link,
+            MoverKind::Hetzner => wire::FloatingMover::Hetzner,
+            MoverKind::Hook => wire::FloatingMover::Hook,
+        },
+        interface: view.interface.clone(),
+        state: match view.holder {
+            _ if view.is_removed => wire::FloatingState::Removing,
+            None => wire::FloatingState::Pending,
+            Some(_) if view.is_settled => wire::FloatingState::Held,
+            Some(_) => wire::FloatingState::Moving,
+        },
+        node: view.holder.clone(),
+        since: view.holder.as_ref().map(|_| view.since.rfc3339()),
+        standby: view.standby.clone(),
+        former: view.former.clone(),
+        problem: view.problem.as_ref().map(|words| with_quote(words, view.quote.reveal())),
+    }
 }

@@ -107,11 +107,18 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, Address
     };
     let all = nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)?;
     let named: Vec<_> = all.filter(|interface| interface.interface_name == name).collect();
-    match named.iter().filter_map(ip_of).min_by_key(IpAddr::is_ipv6) {
-        Some(ip) => Ok(SocketAddr::new(ip, port)),
+    let usable = named.iter().filter_map(|found| Some((ip_of(found)?, is_single(found))));
+    match usable.min_by_key(|(ip, is_single)| (ip.is_ipv6(), *is_single)) {
+        Some((ip, _)) => Ok(SocketAddr::new(ip, port)),
         None if named.is_empty() => Err(unknown()),
         None => Err(AddressError::NoAddress { name: name.to_owned() }),
     }
+}
+
+/// Whether an IPv6 address has no network around it, as a floating one has not. The kernel lists the newest address first.
+fn is_single(interface: &InterfaceAddress) -> bool {
+    let mask = interface.netmask.as_ref().and_then(|mask| mask.as_sockaddr_in6());
+    mask.is_some_and(|mask| mask.ip().to_bits() == u128::MAX)
 }
 
 /// Leaves out the link-local IPv6 address that every interface has.

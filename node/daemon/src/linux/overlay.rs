@@ -8,6 +8,7 @@ use crate::machine::{KnownManagers, MeshPlace, Overlay};
 use crate::options::DaemonOptions;
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
+use shoal_agent::agent::SessionState;
 use shoal_agent::{AgentHandle, NetworkSink, SinkError};
 use shoal_engine::{Attacher, EngineHandle};
 use shoal_ingress::ProxyHandle;
@@ -24,8 +25,8 @@ use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{ContainerId, NodeId, Version};
 use shoal_overlay_net::plan::MEMBERS_MAX;
 use shoal_overlay_net::{
-    InstanceTag, LocalNet, LocalNetError, OverlayError, OverlayHandle, OverlayOptions,
-    WireGuardChoice,
+    FloatingHandle, InstanceTag, LocalNet, LocalNetError, OverlayError, OverlayHandle,
+    OverlayOptions, WireGuardChoice,
 };
 use shoal_transport::{CallError, Connector, Expect, call};
 use std::collections::BTreeSet;
@@ -42,9 +43,10 @@ const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
 const DOCKER_SWARM_STATE: &str = "/var/lib/docker/swarm/docker-state.json";
 
 /// Overlay settings from the daemon's command line.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct OverlaySettings {
     instance: InstanceTag,
+    pub(crate) floating: FloatingHandle,
     data_root: PathBuf,
     pub(super) run_root: PathBuf,
     exe: PathBuf,
@@ -54,8 +56,10 @@ pub(crate) struct OverlaySettings {
 
 impl OverlaySettings {
     pub(crate) fn new(options: &DaemonOptions, exe: PathBuf) -> Self {
+        let instance = InstanceTag::derive(&options.engine.data_root.to_string_lossy());
         Self {
-            instance: InstanceTag::derive(&options.engine.data_root.to_string_lossy()),
+            floating: FloatingHandle::new(instance.clone()),
+            instance,
             data_root: options.engine.data_root.clone(),
             run_root: options.engine.run_root.clone(),
             exe,
@@ -92,6 +96,7 @@ impl OverlaySettings {
     ) -> KernelOverlay {
         let with = |handle: Option<OverlayHandle>| KernelOverlay {
             instance: self.instance.clone(),
+            floating: self.floating.clone(),
             ingress: handle.clone().map(|overlay| Arc::new(Ingress::new(overlay, proxy))),
             handle,
         };
@@ -117,6 +122,7 @@ impl OverlaySettings {
 
     /// Takes the cluster's networks from the engine and the machine. Returns whether the machine had any.
     pub(super) async fn remove(&self, engine: &EngineHandle) -> bool {
+        release(&self.floating).await;
         let running = engine.overlay();
         if let Err(err) = engine.leave_overlay().await {
             tracing::error!(err = %chain(&err), "failed to remove the cluster networks from the engine");
@@ -131,6 +137,12 @@ impl OverlaySettings {
             tracing::error!(err = %chain(&err), "failed to remove the networks of the cluster from this machine");
             true
         })
+    }
+}
+
+async fn release(floating: &FloatingHandle) {
+    if let Err(err) = floating.release().await {
+        tracing::error!(err = %chain(&err), "failed to remove the floating addresses from this machine");
     }
 }
 
@@ -160,6 +172,7 @@ fn beside_docker(port: u16) -> u16 {
 
 pub(super) struct KernelOverlay {
     instance: InstanceTag,
+    floating: FloatingHandle,
     /// `None` if this machine can't have an overlay.
     handle: Option<OverlayHandle>,
     ingress: Option<Arc<Ingress>>,
@@ -194,13 +207,32 @@ impl Overlay for KernelOverlay {
                 ingress.follow().await;
             }
         };
-        tokio::join!(self.keep_described(agent, description), ingress);
+        let floating = self.keep_floating(agent.clone());
+        tokio::join!(self.keep_described(agent, description), ingress, floating);
     }
 }
 
 impl KernelOverlay {
+    /// Takes over the floating addresses of the last daemon, and gives all up when the node is removed from the cluster.
+    async fn keep_floating(&self, agent: AgentHandle) {
+        if let Err(err) = self.floating.resume().await {
+            tracing::warn!(err = %chain(&err), "failed to watch over the floating addresses");
+        }
+        let mut session = agent.session_state();
+        loop {
+            let is_removed = *session.borrow_and_update() == SessionState::Removed;
+            if is_removed {
+                release(&self.floating).await;
+            }
+            if session.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     async fn keep_described(&self, agent: AgentHandle, mut description: NodeDescription) {
         let mut keys = self.handle.as_ref().map(OverlayHandle::descriptions);
+        let mut floating = self.floating.changes();
         let mut ticks = tokio::time::interval(ROUTES_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -214,6 +246,7 @@ impl KernelOverlay {
                 alive = changed => if !alive {
                     keys = None;
                 },
+                Ok(()) = floating.changed() => {}
                 _ = ticks.tick() => {}
             }
             let before = description.clone();

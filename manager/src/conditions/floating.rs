@@ -1,0 +1,23 @@
+//! The rule for floating addresses. All of them make one condition.
+
+use super::inputs::{Finding, Inputs};
+use crate::rules::entrance::floating_views;
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use std::time::Duration;
+
+/// A provider's call is tried several times within this.
+const FLOATING_GRACE: Duration = Duration::from_secs(10);
+
+pub(super) fn failing(inputs: &Inputs<'_>) -> Option<Finding> {
+    let mut failing = floating_views(inputs.state, inputs.state.entrance()?);
+    failing.retain(|view| view.problem.is_some());
+    let quoted = failing.iter().max_by_key(|view| view.quote.reveal().len())?;
+    let reasons = Vec::from_iter(failing.iter().filter_map(|view| view.problem.as_deref()));
+    // Visitors still arrive while the provider merely can't be asked about an address that it has assigned.
+    let is_critical = failing.iter().any(|view| !view.is_settled || view.quote.reveal().is_empty());
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    let command = "shoal ingress floating ls";
+    let finding = about.warning(Kind::FloatingAddressFailing, &reasons.join("; "), command);
+    let finding = finding.quoting(quoted.quote.reveal()).graded(Severity::Critical, is_critical);
+    Some(finding.after(FLOATING_GRACE))
+}
