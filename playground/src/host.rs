@@ -5,6 +5,7 @@ use crate::error::PlaygroundError;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use shoal_overlay_net::{forget_floating_addresses, netns};
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
 use std::net::Ipv4Addr;
@@ -205,7 +206,18 @@ impl Host {
         self.tether = None;
         self.daemon_pid = None;
         self.gone(pid).await?;
+        self.forget_addresses().await?;
         if self.has_disk { self.wait_for_disk().await } else { Ok(()) }
+    }
+
+    /// A host's network namespace outlives it, and must not go on answering for a floating address.
+    async fn forget_addresses(&self) -> Result<(), PlaygroundError> {
+        // A playground that is half removed has no namespaces any more.
+        let Ok(netlink) = netns::connect_in(self.netns.clone()).await else { return Ok(()) };
+        forget_floating_addresses(&netlink).await.map_err(|err| PlaygroundError::Network {
+            action: format!("remove the floating addresses of host `{}`", self.name),
+            err: Box::new(err),
+        })
     }
 
     /// Forgets the host's processes after they were ended by other means.
