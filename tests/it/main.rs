@@ -31,6 +31,7 @@ mod escape;
 mod failover;
 mod files;
 mod flags;
+mod floating;
 mod flow;
 mod flows;
 mod full_disk;
