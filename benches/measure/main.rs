@@ -5,6 +5,7 @@
 //! cargo xtask bench cluster [network] [TIMES]  a service created and removed, in a network across hosts or in none:
 //!                                       3 managers, 2 workers
 //! cargo xtask bench failover [TIMES]    hosts killed and cut off
+//! cargo xtask bench floating [TIMES]    the holder of a floating address killed; needs keepalived and curl
 //! cargo xtask bench busy [SECONDS]      leader changes and lost nodes beside threads that spin; there should be none
 //! cargo xtask bench run [TIMES]         single containers, and memory at rest
 //! cargo xtask bench images [small] [TIMES]  commit, save, load, push and pull of 250 MB; needs docker-registry and skopeo
@@ -43,6 +44,7 @@ mod dockerfile;
 mod failover;
 mod figures;
 mod fleet;
+mod floating;
 mod growth;
 mod hosts;
 mod idle;
@@ -84,6 +86,7 @@ async fn main() -> Result<()> {
         "beside" => beside::measure(&parts, times).await?,
         "cluster" => cluster::measure(part, times).await?,
         "failover" => failover::measure(times).await?,
+        "floating" => floating::measure(times).await?,
         "busy" => busy::measure(times).await?,
         "images" => images::measure(part, times).await?,
         "run" => run::measure(times).await?,
