@@ -18,6 +18,8 @@ holder() { floating "${1:-$address}" Node; }
 # The hosts whose kernels have an address.
 kernels() { local node; for node in $managers; do [ -z "$(net "$node" ip -o address show to "$1")" ] || echo "$node"; done; }
 is_only_on_holder() { is held floating "$1" State && is "$(holder "$1")" kernels "$1"; }
+assigned() { python3 -c 'import json; print("manager%s" % json.load(open("api.cloud"))["floating_ips"][0]["server"])'; }
+has_left() { [ "$(holder)" != "$1" ] && is_only_on_holder "$address"; }
 has_standby() { [ -n "$(floating $address Standby)" ]; }
 other_than() { local node; for node in $managers; do [ "$node" = "$1" ] || { echo "$node"; return; }; done; }
 node_address() { docker node inspect -f '{{.Status.Addr}}' "$1"; }
@@ -53,7 +55,7 @@ refusals() {
   # shellcheck disable=SC2016 # The backticks are part of the message.
   refused 'is an address of node `manager2`' shoal ingress floating add "$(node_address manager2)"
   refused "can't connect" shoal ingress floating add 127.0.0.9
-  refused 'not found' shoal ingress floating rm $address
+  refused 'does not exist' shoal ingress floating rm $address
   outside ip address add $address/32 dev eth0
   refused 'another machine' shoal ingress floating add $address
   is '' kernels $address
@@ -123,8 +125,7 @@ partition() {
   soon has_standby
   use "$(other_than "$first")"
   for node in $managers; do [ "$node" = "$first" ] || net "$first" ip route add blackhole "$(node_address "$node")"; done
-  has_moved() { [ "$(holder)" != "$first" ] && is_only_on_holder $address; }
-  soon has_moved
+  soon has_left "$first"
   is up visit $address
   net "$first" ip route flush type blackhole
   soon is '' floating $address Note
@@ -172,7 +173,6 @@ hetzner() {
     servers+="${servers:+,}{\"id\":${node#manager},\"public_net\":{\"ipv4\":{\"ip\":\"$(node_address "$node")\"}}}"
   done
   echo "{\"servers\":[$servers],\"floating_ips\":[{\"id\":7,\"ip\":\"$address\",\"server\":null}]}" >api.cloud
-  assigned() { python3 -c 'import json; print("manager%s" % json.load(open("api.cloud"))["floating_ips"][0]["server"])'; }
   provider_apis example.com
   shoal ingress floating add $address --hetzner token --hetzner-api "http://$(node_address worker1):8099/v1"
   first=$(holder)
