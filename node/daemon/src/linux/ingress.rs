@@ -4,18 +4,26 @@ use futures_util::StreamExt as _;
 use shoal_agent::SinkError;
 use shoal_ingress::ProxyHandle;
 use shoal_model::TaskId;
+use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
-use shoal_model::ingress::{IngressState, ProxyReport, RouteCounters, TaskCounters};
+use shoal_model::ingress::{
+    IngressState, ProxyReport, RouteCounters, SiteCertificate, TaskCounters,
+};
 use shoal_model::netstate::NetState;
 use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_overlay_net::OverlayHandle;
+use shoal_transport::ca::site;
+use shoal_transport::files::pem;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 use tokio::sync::Mutex;
 
 pub(super) struct Ingress {
     overlay: OverlayHandle,
     proxy: ProxyHandle,
+    /// Made when this daemon first has routes. `None` in it if that has failed.
+    nameless: OnceLock<Option<SiteCertificate>>,
     /// Locked while the proxy takes a state, so that an older one never follows a newer one.
     states: Mutex<States>,
 }
@@ -30,7 +38,7 @@ struct States {
 
 impl Ingress {
     pub(super) fn new(overlay: OverlayHandle, proxy: ProxyHandle) -> Self {
-        Self { overlay, proxy, states: Mutex::default() }
+        Self { overlay, proxy, nameless: OnceLock::new(), states: Mutex::default() }
     }
 
     /// Returns when the proxy routes by `state`.
@@ -52,7 +60,11 @@ impl Ingress {
 
     async fn apply(&self, states: &mut States) -> Result<(), SinkError> {
         let Some(newest) = &states.newest else { return Ok(()) };
-        let wanted = Arc::new(self.overlay.ingress(newest));
+        let mut wanted = self.overlay.ingress(newest);
+        if !wanted.routes.is_empty() {
+            wanted.nameless_certificate.clone_from(self.nameless.get_or_init(nameless_certificate));
+        }
+        let wanted = Arc::new(wanted);
         if states.applied.as_ref() == Some(&wanted) {
             return Ok(());
         }
@@ -90,4 +102,14 @@ impl Ingress {
             tasks: counters.tasks,
         }
     }
+}
+
+/// A certificate that proves nothing and names no site. A load balancer needs one to check this node by its address.
+fn nameless_certificate() -> Option<SiteCertificate> {
+    let made = site::temporary("shoal.invalid", SystemTime::now().into());
+    let made = made
+        .inspect_err(|err| tracing::warn!(%err, "failed to make a certificate for load balancers"))
+        .ok()?;
+    let key = Redacted(pem("PRIVATE KEY", &made.key_der.0));
+    Some(SiteCertificate { chain: pem("CERTIFICATE", &made.der), key })
 }
