@@ -1,6 +1,7 @@
 //! Properties that must hold: at every instant, whenever a store changes, and in the end.
 
 use crate::engine::Ending;
+use crate::entrance;
 use crate::rebalancing::{self, MoveWatch};
 use crate::routes;
 use crate::stacks::{self, StackWatch};
@@ -68,6 +69,7 @@ impl Watch {
                 && let Some(state) = self.states.get(&version)
             {
                 routes::check_applied(world, number, &applied, state);
+                entrance::check_applied(world, number, &applied, state);
             }
             for (task, ending) in machine.engine.take_stops() {
                 if ending == Ending::Stop {
@@ -298,6 +300,7 @@ pub fn unwell(world: &World) -> Vec<String> {
     unwell.extend(stacks::unwell(state));
     unwell.extend(volumes::unwell(state));
     unwell.extend(rebalancing::unwell(state));
+    unwell.extend(entrance::unwell(state));
     // These checks cost more than all others together.
     if unwell.is_empty() {
         unwell.extend(routes::unwell(world, state));

@@ -11,7 +11,7 @@
 //! * [`checks`]: conditions that must hold at every instant, or at the end.
 //! * [`Milestone`]: what every run must reach.
 //!
-//! `client` changes services and their routes, and `operator` changes nodes. `stacks`, `rebalancing` and `volumes` each
+//! `client` changes services and their routes, and `operator` changes nodes. `stacks`, `rebalancing`, `entrance` and `volumes` each
 //! have the users and the checks for their part, and `routes` checks what the ingress nodes know.
 #![forbid(unsafe_code)]
 
@@ -21,6 +21,7 @@ mod client;
 mod clock;
 mod disk;
 mod engine;
+mod entrance;
 mod faults;
 mod ledger;
 mod machine;

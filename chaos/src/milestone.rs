@@ -24,11 +24,13 @@ pub enum Milestone {
     RouteServed,
     /// The rebalancer has stopped a task whose successor runs.
     TaskRebalanced,
+    /// A node that was asked to leave has told load balancers so.
+    IngressNodeLeft,
 }
 
 impl Milestone {
     /// Every milestone.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::StackDeployed,
         Self::StackChanged,
         Self::StackPruned,
@@ -42,5 +44,6 @@ impl Milestone {
         Self::VolumeFailedOverByItself,
         Self::RouteServed,
         Self::TaskRebalanced,
+        Self::IngressNodeLeft,
     ];
 }

@@ -5,7 +5,7 @@ use crate::faults::Faults;
 use crate::milestone::Milestone;
 use crate::volumes::user::{self as databases, Database};
 use crate::world::{CLIENT, NODES, World, host};
-use crate::{Trace, client, node, operator, rebalancing, stacks};
+use crate::{Trace, client, entrance, node, operator, rebalancing, stacks};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
@@ -137,6 +137,7 @@ async fn run_users(world: World) -> turmoil::Result {
     world.spawn_user("services", client::run(world.clone()));
     world.spawn_user("stacks", stacks::run_user(world.clone()));
     world.spawn_user("rebalancing", rebalancing::run_user(world.clone()));
+    world.spawn_user("entrance", entrance::run_user(world.clone()));
     for database in Database::ALL {
         world.spawn_user(database.name(), databases::run(world.clone(), database));
     }
