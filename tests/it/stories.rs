@@ -193,6 +193,16 @@ fn root_a_route_answers_over_https_on_each_ingress_node_from_tasks_in_any_networ
 }
 
 #[test]
+fn root_a_load_balancer_hears_which_nodes_are_in_service() {
+    https(3, 1, "in_service balancer");
+}
+
+#[test]
+fn root_no_new_connection_fails_while_each_ingress_node_leaves_and_reboots() {
+    https(3, 1, "in_service reboots");
+}
+
+#[test]
 fn root_no_request_of_a_route_fails_in_twenty_rolling_updates() {
     https(3, 2, "https updates");
 }
@@ -260,6 +270,7 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
     match action {
         "kill" => test.cluster_mut().host_mut(host).unwrap().kill().await.unwrap(),
         "reboot" => test.cluster_mut().reboot(host).await.unwrap(),
+        "shutdown" => test.cluster_mut().host_mut(host).unwrap().shut_down().await.unwrap(),
         "restart" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();

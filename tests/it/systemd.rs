@@ -22,6 +22,7 @@ machines_test!(root_nodes_and_published_ports_work_behind_ufw, "ufw");
 machines_test!(root_nodes_and_published_ports_work_behind_firewalld, "firewalld");
 machines_test!(root_nodes_and_published_ports_work_behind_nftables_conf, "nftables");
 machines_test!(root_no_request_fails_while_five_machines_reboot, "reboots");
+machines_test!(root_no_new_connection_fails_while_all_ingress_nodes_reboot, "entrance");
 machines_test!(root_machine_commands_survive_being_killed, "kills");
 
 fn play(script: &str) {
