@@ -73,6 +73,9 @@ pub struct ProxyRoute {
     /// proxy's own text if it is empty.
     #[serde(default, with = "Added::<9, 282>")]
     pub stopped: Option<Vec<u8>>,
+    /// The config that [`RouteOptions::error_pages`] names. While it is missing, responses stay as they are.
+    #[serde(default, with = "Added::<9, 456>")]
+    pub error_page: Option<Vec<u8>>,
 }
 
 /// Where the requests of a service can go.

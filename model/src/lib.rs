@@ -16,6 +16,7 @@
 //!   platforms. Nothing else parses them, so managers, nodes and the client always agree on their meaning.
 //! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time zone, so every manager
 //!   computes the same times.
+//! * `route` holds routes, and `route_options` those of their options that change requests or responses.
 //! * `route_defaults` says how a service is updated where its spec is silent.
 //! * `entrance` holds the ingress nodes that are in service, which DNS records and floating addresses follow.
 //! * `floating` has those addresses, and the orders that nodes get about them.
@@ -87,6 +88,7 @@ pub mod resources;
 mod role;
 pub mod route;
 pub mod route_defaults;
+pub mod route_options;
 pub mod rpc;
 pub mod schedule;
 pub mod secret;

@@ -3,6 +3,7 @@
 //! This is what users declare. [`crate::ingress`] has what the proxies are sent.
 
 use crate::codec::{Added, Setting};
+use crate::route_options::{Compression, Cors, ErrorPages, PageService, RateLimit, RequestHeader};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -11,8 +12,8 @@ use std::str::FromStr;
 
 /// Maximum number of routes of one service.
 pub const ROUTES_PER_SERVICE_MAX: usize = 100;
-/// The largest config that a route may name as its [page](RouteOptions::stopped_page).
-pub const STOPPED_PAGE_BYTES_MAX: usize = 64 << 10;
+/// The largest config that a route may name as a [page](RouteOptions::page_configs).
+pub const PAGE_BYTES_MAX: usize = 64 << 10;
 /// The longest name in DNS (RFC 1035), and the longest part of one.
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
@@ -147,15 +148,42 @@ pub struct RouteOptions {
     /// Proxies get the page in place of the name.
     #[serde(default, with = "Setting::<9, 281>")]
     pub stopped_page: Option<String>,
+    #[serde(default, with = "Setting::<9, 450>")]
+    pub request_headers: Vec<RequestHeader>,
+    #[serde(default, with = "Setting::<9, 451>")]
+    pub cors: Option<Cors>,
+    #[serde(default, with = "Setting::<9, 452>")]
+    pub compression: Option<Compression>,
+    /// A request has to be within all of them. Only Traefik's labels give more than one.
+    #[serde(default, with = "Setting::<9, 453>")]
+    pub rate_limits: Vec<RateLimit>,
+    /// The proxy speaks [`Self::protocol`] to the tasks inside TLS.
+    #[serde(default, with = "Setting::<9, 454>")]
+    pub task_tls: bool,
+    #[serde(default, with = "Setting::<9, 455>")]
+    pub error_pages: Option<ErrorPages>,
+}
+
+impl RouteOptions {
+    /// The names of the configs that the route shows as pages.
+    pub fn page_configs(&self) -> impl Iterator<Item = &str> {
+        let for_errors = self.error_pages.as_ref().and_then(ErrorPages::config);
+        self.stopped_page.as_deref().into_iter().chain(for_errors)
+    }
+
+    /// The service that makes the route's pages for errors.
+    pub fn page_service(&self) -> Option<&PageService> {
+        self.error_pages.as_ref()?.service()
+    }
 }
 
 /// How the proxy speaks to the tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum BackendProtocol {
-    /// HTTP/1.1, and HTTP/2 without TLS for requests whose content type is gRPC's.
+    /// HTTP/1.1, and HTTP/2 for requests whose content type is gRPC's.
     #[default]
     Http,
-    /// HTTP/2 without TLS for all requests.
+    /// HTTP/2 for all requests.
     H2c,
 }
 

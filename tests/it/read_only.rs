@@ -23,7 +23,7 @@ const OBJECTS: &str = r#"
     shoal svc create -d --name web --stop-signal KILL -e KEY=hunter2 --log-opt tag=hunter2 --log-driver json-file \
         --secret web --config web --network web --label shoal.readiness='cmd:echo hunter2' \
         --health-cmd 'echo hunter2' busybox sh -c 'sleep 600 # hunter2'
-    shoal svc update -d --label-add shown=yes --route-add 'web.test:80,forward-auth=web:80/?key=hunter2' web
+    shoal svc update -d --label-add shown=yes --route-add 'web.test:80,forward-auth=web:80/?key=hunter2,request-header=X-Key:hunter2' web
     shoal svc create -d --name broken --restart-condition none \
         --mount type=volume,src=data,dst=/data,volume-opt=type=tmpfs,volume-opt=device=hunter2 busybox hunter2
     echo RESTIC_PASSWORD=hunter2 | docker secret create backup -

@@ -194,7 +194,9 @@ impl Context<'_> {
                 *name = scoped;
             }
         }
-        for name in all.iter_mut().filter_map(|route| route.stopped_page.as_mut()) {
+        let pages =
+            all.iter_mut().flat_map(|route| [&mut route.stopped_page, &mut route.error_page]);
+        for name in pages.flatten() {
             if let Some((_, config)) = self.configs.iter().find(|(key, _)| *key == name.as_str()) {
                 name.clone_from(&config.name);
             }

@@ -6,6 +6,17 @@ use crate::node::{Body, Node};
 use crate::read;
 use shoal_wire::docker::route::{OPTIONS, Route};
 
+/// The keys that take a list, and the option that each item sets.
+const LISTS: [(&str, &str); 7] = [
+    ("allow", "allow"),
+    ("auth_headers", "auth-header"),
+    ("cors", "cors"),
+    ("cors_methods", "cors-method"),
+    ("cors_headers", "cors-header"),
+    ("cors_expose", "cors-expose"),
+    ("error_statuses", "error-status"),
+];
+
 /// Each item is the text of `--route`, or a mapping.
 pub(crate) fn routes(items: &[Node]) -> Vec<Route> {
     each(items, |node| match node.as_text() {
@@ -25,6 +36,7 @@ fn long(node: &Node) -> Result<Route> {
                 route.port = value.text()?.parse().map_err(|_| value.expected("a port"))?;
             }
             ("headers", _) => route.headers = read::pairs(value)?,
+            ("request_headers", _) => route.request_headers = read::pairs(value)?,
             ("tls", _) if matches!(value.as_text(), Some("true" | "false")) => {
                 set(
                     &mut route,
@@ -32,11 +44,15 @@ fn long(node: &Node) -> Result<Route> {
                     &value.with_text(if read::flag(value)? { "on" } else { "off" }),
                 )?;
             }
-            ("allow" | "auth_headers", Body::List(items)) if !items.is_empty() => {
-                let option = key.trim_end_matches('s');
-                items.iter().try_for_each(|item| set(&mut route, option, item))?;
+            (_, body) => {
+                let repeated = LISTS.iter().find(|(name, _)| *name == key);
+                match (repeated, body) {
+                    (Some((_, option)), Body::List(items)) if !items.is_empty() => {
+                        items.iter().try_for_each(|item| set(&mut route, option, item))?;
+                    }
+                    _ => set(&mut route, repeated.map_or(key, |(_, option)| *option), value)?,
+                }
             }
-            _ => set(&mut route, key, value)?,
         }
     }
     Fields::of(node)?.required("host", node)?;
@@ -48,7 +64,9 @@ fn set(route: &mut Route, key: &str, value: &Node) -> Result<()> {
     if !OPTIONS.contains(&option.as_str()) {
         return Err(value.error(
             "unknown key: use host, path, port, strip_prefix, protocol, tls, allow, basic_auth, \
-             forward_auth, auth_headers, headers, sticky, max_body, redirect or stopped_page",
+             forward_auth, auth_headers, headers, sticky, max_body, redirect, stopped_page, \
+             request_headers, cors, cors_methods, cors_headers, cors_expose, cors_credentials, \
+             cors_max_age, compress, rate_limit, rate_burst, error_page or error_statuses",
         ));
     }
     route.set(&option, Some(value.text()?)).map_err(|why| value.error(why))

@@ -12,7 +12,8 @@ use shoal_model::ingress::{ProxyRoute, SiteCertificate};
 use shoal_model::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
 };
-use shoal_model::route::STOPPED_PAGE_BYTES_MAX;
+use shoal_model::route::PAGE_BYTES_MAX;
+use shoal_model::route_options::ErrorPages;
 use shoal_model::{NetworkId, Node, Service, ServiceId};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,8 +45,11 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
     let mut options = spec.options.clone();
     options.stopped_page = None;
     // A stored page is within the bound, unless a rollback has named a config that grew meanwhile.
-    let page = state.route_page(spec).map(|config| &config.newest.data.0);
-    let page = page.filter(|page| page.len() <= STOPPED_PAGE_BYTES_MAX);
+    let page = |name: Option<&str>| {
+        let data = &state.route_page(name?)?.newest.data.0;
+        (data.len() <= PAGE_BYTES_MAX).then(|| data.clone())
+    };
+    let stopped_page = || page(spec.options.stopped_page.as_deref()).unwrap_or_default();
     let mut lines = std::mem::take(&mut options.users);
     let demands_login = spec.basic_auth.is_some() || !lines.is_empty();
     let secret = state.route_secret(spec);
@@ -57,7 +61,8 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
         options,
         htpasswd: demands_login.then(|| Redacted(lines.join("\n"))),
         auth_service_id: None,
-        stopped: service.spec.is_scaled_to_zero().then(|| page.cloned().unwrap_or_default()),
+        stopped: service.spec.is_scaled_to_zero().then(stopped_page),
+        error_page: page(spec.options.error_pages.as_ref().and_then(ErrorPages::config)),
     }
 }
 
@@ -89,7 +94,7 @@ fn in_pem(chain_der: &[Vec<u8>], key: &[u8]) -> Option<SiteCertificate> {
 pub(super) struct Targets {
     /// How many services have routes.
     services: usize,
-    /// The ports of each service that its routes lead to, and how many routes lead to each.
+    /// The ports of each service that routes lead to or ask for pages, and how many routes lead to each.
     served: BTreeMap<(ServiceId, u16), usize>,
     /// The services that authenticate requests, and how many routes ask each.
     asked: BTreeMap<AuthTarget, usize>,
@@ -138,6 +143,7 @@ impl Targets {
             NetKey::Proxy(_) => self.services > 0,
             NetKey::Routed(id) => {
                 state.routes_of(id).next().is_some()
+                    || self.served.range((id, 0)..=(id, u16::MAX)).next().is_some()
                     || state
                         .service(id)
                         .is_some_and(|service| self.asked_as(&service.spec.name).next().is_some())
@@ -188,6 +194,10 @@ impl Targets {
         for route in routes.routes.values() {
             if route.port != 0 && route.options.redirect.is_none() {
                 count(&mut self.served, (routes.id, route.port), more);
+            }
+            if let Some(pages) = route.options.page_service() {
+                dirty.insert(NetKey::Routed(pages.service_id));
+                count(&mut self.served, (pages.service_id, pages.port), more);
             }
             let Some(auth) = &route.options.forward_auth else { continue };
             let names = routes.auth_names(route);
@@ -269,8 +279,8 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
         }
         Entity::Secret(secret) => {
             let uses = |route: &Route<'_>| {
-                let names = [&route.spec.basic_auth, &route.spec.options.stopped_page];
-                names.into_iter().flatten().any(|name| *name == secret.spec.name)
+                let pages = route.spec.options.page_configs();
+                pages.chain(route.spec.basic_auth.as_deref()).any(|name| name == secret.spec.name)
             };
             dirty.extend(
                 state.own_routes().filter(uses).map(|route| NetKey::Routes(route.service.id)),

@@ -52,7 +52,7 @@ pub(crate) fn replacement(
         if state.is_traefik_file(&secret) {
             validate::traefik_file(&secret)?;
         }
-        validate::stopped_page(state, &secret)?;
+        validate::route_page(state, &secret)?;
         for user in state.secret_users(stored.id) {
             validate::task_files(state, &user.spec, Some(&secret))?;
         }

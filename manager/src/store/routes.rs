@@ -241,9 +241,9 @@ impl State {
         self.secret_by_name(SecretKind::Secret, route.basic_auth.as_deref()?)
     }
 
-    /// The config with the page that a route shows while its service is scaled to zero.
-    pub(crate) fn route_page(&self, route: &RouteSpec) -> Option<&Secret> {
-        self.secret_by_name(SecretKind::Config, route.options.stopped_page.as_deref()?)
+    /// The config with a page that a route names.
+    pub(crate) fn route_page(&self, name: &str) -> Option<&Secret> {
+        self.secret_by_name(SecretKind::Config, name)
     }
 
     /// The routes of specs whose users are in the secret, or whose page is in the config.
@@ -252,8 +252,8 @@ impl State {
         secret: &'a Secret,
     ) -> impl Iterator<Item = Route<'a>> {
         let is_user = move |route: &Route<'_>| {
-            let used = [self.route_secret(route.spec), self.route_page(route.spec)];
-            used.into_iter().flatten().any(|used| used.id == secret.id)
+            let pages = route.spec.options.page_configs().filter_map(|name| self.route_page(name));
+            pages.chain(self.route_secret(route.spec)).any(|used| used.id == secret.id)
         };
         self.own_routes().filter(is_user)
     }

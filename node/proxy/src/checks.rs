@@ -172,6 +172,7 @@ mod tests {
             htpasswd: None,
             auth_service_id: None,
             stopped: None,
+            error_page: None,
         };
         let task = Backend {
             task_id: TaskId::from_bits(1),

@@ -174,6 +174,7 @@ mod tests {
             htpasswd: None,
             auth_service_id: None,
             stopped: None,
+            error_page: None,
         };
         let routes = [("shop.test".parse().unwrap(), route)].into();
         let routes = NetRecord::Routes(NetRoutes { id, stack: "shop".to_owned(), routes });

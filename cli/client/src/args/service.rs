@@ -345,8 +345,10 @@ pub(crate) struct CreateArgs {
     pub(crate) ports: Vec<String>,
     /// Serve a host name over HTTPS: HOST[/PATH]:PORT[,OPTION...]. Options: strip-prefix,
     /// allow=CIDR, basic-auth=SECRET, forward-auth=SERVICE:PORT[/PATH], auth-header=NAME,
-    /// header=NAME:VALUE, sticky[=COOKIE], max-body=SIZE, redirect=HOST, protocol=h2c, tls=off,
-    /// stopped-page=CONFIG
+    /// header=NAME:VALUE, sticky[=COOKIE], max-body=SIZE, redirect=HOST, protocol=h2c|https|h2,
+    /// tls=off, stopped-page=CONFIG, request-header=NAME:VALUE, compress, rate-limit=COUNT/PERIOD,
+    /// rate-burst=COUNT, error-page=CONFIG, error-status=FROM-TO, cors=ORIGIN, cors-method=METHOD,
+    /// cors-header=NAME, cors-expose=NAME, cors-credentials, cors-max-age=DURATION
     #[arg(long = "route", value_name = "ROUTE")]
     pub(crate) routes: Vec<String>,
     /// Add a custom host-to-IP mapping: HOST:IP

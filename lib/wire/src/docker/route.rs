@@ -1,7 +1,7 @@
 //! A route of a service, and its text form, which flags, labels and Compose files share:
 //! `HOST[/PATH]:PORT[,OPTION[=VALUE]]…`. Only the syntax is checked here; the managers check the values.
 
-use super::labels::{BLOCKS, BYTES, Form};
+use super::labels::{BLOCKS, BYTES, Form, MILLISECONDS, MILLISECONDS_OR_ZERO};
 use super::value::Labels;
 use crate::define::{objects, words};
 use ipnet::IpNet;
@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The options of the text form.
-pub const OPTIONS: [&str; 12] = [
+pub const OPTIONS: [&str; 24] = [
     "strip-prefix",
     "protocol",
     "tls",
@@ -22,14 +22,26 @@ pub const OPTIONS: [&str; 12] = [
     "max-body",
     "redirect",
     "stopped-page",
+    "request-header",
+    "cors",
+    "cors-method",
+    "cors-header",
+    "cors-expose",
+    "cors-credentials",
+    "cors-max-age",
+    "compress",
+    "rate-limit",
+    "rate-burst",
+    "error-page",
+    "error-status",
 ];
 
 /// The cookie of `sticky` without a value.
 const STICKY_COOKIE_DEFAULT: &str = "shoal_task";
 
 words! {
-    /// How the proxy speaks to the tasks. With `http`, only gRPC uses HTTP/2.
-    pub enum RouteProtocol { Http = "http", H2c = "h2c" }
+    /// How the proxy speaks to the tasks. With `http` and `https`, only gRPC uses HTTP/2. `h2` is HTTP/2 with TLS.
+    pub enum RouteProtocol { Http = "http", H2c = "h2c", Https = "https", H2 = "h2" }
     /// Whether a route is served over HTTPS, or only over HTTP.
     pub enum RouteTls { On = "on", Off = "off" }
 }
@@ -68,6 +80,44 @@ objects! {
         redirect: Option<String>,
         /// The name of a config in HTML, of at most 64 KiB, that visitors get while the service is scaled to zero.
         stopped_page: Option<String>,
+        /// Set in every request. An empty value removes the header. The read-only socket hides the values.
+        request_headers: Labels,
+        #[serde(rename = "CORS")]
+        cors: Option<RouteCors>,
+        /// Responses of text are compressed for the clients that ask for it.
+        compress: bool,
+        rate_limit: Option<RouteRateLimit>,
+        /// The name of a config in HTML, of at most 64 KiB, that replaces the body of responses with `ErrorStatuses`.
+        error_page: Option<String>,
+        /// Each is a status such as `404`, or a range such as `500-599`. Empty: `502-504`.
+        error_statuses: Vec<String>,
+    }
+
+    /// Which pages of other origins a browser lets read the responses of a route.
+    pub struct RouteCors {
+        /// Each is `SCHEME://HOST[:PORT]`, or `*` for all.
+        origins: Vec<String>,
+    } omitempty {
+        /// Empty: all.
+        methods: Vec<String>,
+        /// The headers that a page may send; empty: all.
+        headers: Vec<String>,
+        /// The headers of a response that a page may read.
+        expose_headers: Vec<String>,
+        /// A page may send cookies and passwords.
+        credentials: bool,
+        /// For how long a browser may remember the answer to a preflight.
+        max_age_seconds: Option<u32>,
+    }
+
+    /// How many requests one client may send to a route, on each ingress node.
+    pub struct RouteRateLimit {
+        /// In each period, in the long run.
+        requests: u32,
+        period_ms: u64,
+    } omitempty {
+        /// How many may come at once; absent: as many as in a period.
+        burst: Option<u32>,
     }
 }
 
@@ -93,7 +143,7 @@ impl Route {
         host + self.path.trim_end_matches('/')
     }
 
-    /// Sets one of [`OPTIONS`]. `allow`, `auth-header` and `header` add to what there is.
+    /// Sets one of [`OPTIONS`]. Those that may be repeated add to what there is.
     ///
     /// # Errors
     /// The option is unknown, or its value is missing or wrong.
@@ -103,21 +153,17 @@ impl Route {
         let text =
             |expected| value.filter(|value| !value.is_empty()).ok_or_else(|| wrong(expected));
         match option {
-            "strip-prefix" => {
-                self.strip_prefix =
-                    value.map_or(Ok(true), str::parse).map_err(|_| wrong("true or false"))?;
+            "strip-prefix" => self.strip_prefix = switch(option, value)?,
+            "protocol" => {
+                self.protocol = read(option, value, &Form::plain("http, h2c, https or h2"))?
             }
-            "protocol" => self.protocol = read(option, value, &Form::plain("http or h2c"))?,
             "tls" => self.tls = read(option, value, &Form::plain("on or off"))?,
             "allow" => self.allow.extend(read(option, value, &BLOCKS)?),
             "basic-auth" => self.basic_auth = Some(text("the name of a secret")?.to_owned()),
             "forward-auth" => self.forward_auth = Some(text("SERVICE:PORT[/PATH]")?.to_owned()),
             "auth-header" => self.auth_headers.push(text("the name of a header")?.to_owned()),
-            "header" => {
-                let pair = value.and_then(|value| value.split_once(':'));
-                let (name, value) = pair.ok_or_else(|| wrong("NAME:VALUE"))?;
-                self.headers.insert(name.trim().to_owned(), value.trim().to_owned());
-            }
+            "header" => self.headers.extend([header(option, value)?]),
+            "request-header" => self.request_headers.extend([header(option, value)?]),
             "sticky" => {
                 self.sticky_cookie = match value {
                     None | Some("true") => Some(STICKY_COOKIE_DEFAULT.to_owned()),
@@ -128,6 +174,22 @@ impl Route {
             "max-body" => self.max_body_bytes = Some(read(option, value, &BYTES)?.unsigned_abs()),
             "redirect" => self.redirect = Some(text("a host name")?.to_owned()),
             "stopped-page" => self.stopped_page = Some(text("the name of a config")?.to_owned()),
+            "compress" => self.compress = switch(option, value)?,
+            "rate-limit" => {
+                let rate = value.and_then(parse_rate);
+                let rate = rate.ok_or_else(|| wrong("REQUESTS/PERIOD, such as 100/s or 20/5m"))?;
+                let burst = self.rate_limit.as_ref().and_then(|limit| limit.burst);
+                self.rate_limit = Some(RouteRateLimit { burst, ..rate });
+            }
+            "rate-burst" => {
+                let burst = read(option, value, &Form::plain("a number of requests"))?;
+                self.rate_limit.get_or_insert_default().burst = Some(burst);
+            }
+            "error-page" => self.error_page = Some(text("the name of a config")?.to_owned()),
+            "error-status" => self.error_statuses.extend(items(option, value, "404 or 500-599")?),
+            _ if option.starts_with("cors") => {
+                self.cors.get_or_insert_default().set(option, value)?
+            }
             _ => return Err(RouteError::UnknownOption { option: option.to_owned() }),
         }
         Ok(())
@@ -137,6 +199,7 @@ impl Route {
     pub fn options(&self) -> Vec<String> {
         let one =
             |option: &str, value: Option<String>| value.map(|value| format!("{option}={value}"));
+        let limit = self.rate_limit.as_ref();
         let single = [
             self.strip_prefix.then(|| "strip-prefix".to_owned()),
             (self.protocol != RouteProtocol::Http).then(|| format!("protocol={}", self.protocol)),
@@ -147,12 +210,102 @@ impl Route {
             one("max-body", self.max_body_bytes.map(|bytes| bytes.to_string())),
             one("redirect", self.redirect.clone()),
             one("stopped-page", self.stopped_page.clone()),
+            self.compress.then(|| "compress".to_owned()),
+            one("rate-limit", limit.filter(|limit| limit.requests > 0).map(show_rate)),
+            one("rate-burst", limit.and_then(|limit| limit.burst).map(|burst| burst.to_string())),
+            one("error-page", self.error_page.clone()),
         ];
         let mut all: Vec<_> = single.into_iter().flatten().collect();
         all.extend(self.allow.iter().map(|block| format!("allow={block}")));
         all.extend(self.auth_headers.iter().map(|name| format!("auth-header={name}")));
         all.extend(self.headers.iter().map(|(name, value)| format!("header={name}:{value}")));
+        let request_headers = self.request_headers.iter();
+        all.extend(request_headers.map(|(name, value)| format!("request-header={name}:{value}")));
+        all.extend(self.error_statuses.iter().map(|range| format!("error-status={range}")));
+        all.extend(self.cors.iter().flat_map(RouteCors::options));
         all
+    }
+}
+
+impl RouteCors {
+    fn set(&mut self, option: &str, value: Option<&str>) -> Result<(), RouteError> {
+        let name = "the name of a header";
+        match option {
+            "cors" => self.origins.extend(items(option, value, "https://HOST, or *")?),
+            "cors-method" => {
+                let methods = items(option, value, "a method such as PUT")?;
+                self.methods.extend(methods.iter().map(|method| method.to_ascii_uppercase()));
+            }
+            "cors-header" => self.headers.extend(items(option, value, name)?),
+            "cors-expose" => self.expose_headers.extend(items(option, value, name)?),
+            "cors-credentials" => self.credentials = switch(option, value)?,
+            "cors-max-age" => {
+                let seconds = read(option, value, &MILLISECONDS_OR_ZERO)?.div_ceil(1_000);
+                self.max_age_seconds = Some(seconds.try_into().unwrap_or(u32::MAX));
+            }
+            _ => return Err(RouteError::UnknownOption { option: option.to_owned() }),
+        }
+        Ok(())
+    }
+
+    fn options(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for (option, list) in [
+            ("cors", &self.origins),
+            ("cors-method", &self.methods),
+            ("cors-header", &self.headers),
+            ("cors-expose", &self.expose_headers),
+        ] {
+            all.extend(list.iter().map(|item| format!("{option}={item}")));
+        }
+        all.extend(self.credentials.then(|| "cors-credentials".to_owned()));
+        all.extend(self.max_age_seconds.map(|seconds| format!("cors-max-age={seconds}s")));
+        all
+    }
+}
+
+/// Reads `REQUESTS/PERIOD`. A unit alone stands for one of it.
+fn parse_rate(text: &str) -> Option<RouteRateLimit> {
+    let (requests, period) = text.split_once('/')?;
+    let requests = requests.parse::<u32>().ok().filter(|requests| *requests > 0)?;
+    let of_unit = || (MILLISECONDS.parse)(&format!("1{period}"));
+    let is_unit = period.starts_with(|letter: char| letter.is_ascii_alphabetic());
+    let period_ms = if is_unit { of_unit() } else { (MILLISECONDS.parse)(period) }?;
+    Some(RouteRateLimit { requests, period_ms, burst: None })
+}
+
+fn show_rate(limit: &RouteRateLimit) -> String {
+    let mut units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000)].into_iter();
+    let (unit, ms) = units.find(|(_, ms)| limit.period_ms.is_multiple_of(*ms)).unwrap_or(("ms", 1));
+    match limit.period_ms / ms {
+        1 => format!("{}/{unit}", limit.requests),
+        count => format!("{}/{count}{unit}", limit.requests),
+    }
+}
+
+/// An option without a value is on.
+fn switch(option: &str, value: Option<&str>) -> Result<bool, RouteError> {
+    read(option, value.or(Some("true")), &Form::plain("true or false"))
+}
+
+fn header(option: &str, value: Option<&str>) -> Result<(String, String), RouteError> {
+    let wrong = || RouteError::Value { option: option.to_owned(), expected: "NAME:VALUE" };
+    let (name, value) = value.and_then(|value| value.split_once(':')).ok_or_else(wrong)?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+/// At least one word. Several have commas or spaces between them.
+fn items(
+    option: &str,
+    value: Option<&str>,
+    expected: &'static str,
+) -> Result<Vec<String>, RouteError> {
+    let all = value.unwrap_or_default().split([',', ' ']).filter(|word| !word.is_empty());
+    let all = Vec::from_iter(all.map(str::to_owned));
+    if all.is_empty() {
+        Err(RouteError::Value { option: option.to_owned(), expected })
+    } else {
+        Ok(all)
     }
 }
 
@@ -258,6 +411,9 @@ mod tests {
         for text in [
             "shop.test:8080",
             "shop.test:8080,stopped-page=closed",
+            "a.test:1,protocol=https,compress,rate-limit=100/s,rate-burst=5,request-header=X-A:b",
+            "a.test:1,rate-limit=20/5m,error-page=oops,error-status=404,error-status=500-599",
+            "a.test:1,cors=https://b.test:8,cors-method=PUT,cors-credentials,cors-max-age=0s",
             "*.shop.test/api:80,strip-prefix,protocol=h2c,tls=off,basic-auth=staff",
             "a.test:1,forward-auth=login:9/check?a=b,sticky=id,max-body=1024,auth-header=X-User",
             "www.test,redirect=a.test,allow=10.0.0.0/8,allow=::1/128,header=Server:",
@@ -273,6 +429,9 @@ mod tests {
     #[test]
     fn a_protection_without_a_value_is_refused() {
         for option in ["allow", "allow=", "basic-auth=", "forward-auth=", "max-body=", "alow=::1"] {
+            assert!(format!("a.test:80,{option}").parse::<Route>().is_err(), "{option}");
+        }
+        for option in ["rate-limit=", "rate-limit=5", "rate-limit=0/s", "cors=", "cors-origin=a"] {
             assert!(format!("a.test:80,{option}").parse::<Route>().is_err(), "{option}");
         }
         for text in ["", ":80", "https://a.test", "a.test/a:80/b", "a.test:65536", "a.test:1,\"x"] {

@@ -11,6 +11,7 @@ mod node;
 mod placement;
 mod ports;
 mod route;
+mod route_options;
 mod secret;
 mod service;
 #[cfg(test)]
@@ -25,7 +26,7 @@ pub use names::{image_reference, network_name, service_name, volume_name};
 pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};
 pub use node::node;
 pub(crate) use placement::near_rules;
-pub(crate) use route::{routes, stopped_page};
+pub(crate) use route::{route_page, routes};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
 pub(crate) use traefik::{label_conflicts, traefik_file, traefik_labels, traefik_settings};

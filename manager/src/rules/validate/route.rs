@@ -1,10 +1,11 @@
 //! Routes: their values, and what they need of the cluster.
 
+use super::route_options::{self, OptionError};
 use super::{Invalid, ensure, names, traefik};
 use crate::store::State;
 use ipnet::IpNet;
 use shoal_model::route::{
-    ForwardAuth, ProxySettings, ROUTES_PER_SERVICE_MAX, RouteSpec, STOPPED_PAGE_BYTES_MAX,
+    ForwardAuth, PAGE_BYTES_MAX, ProxySettings, ROUTES_PER_SERVICE_MAX, RouteSpec,
 };
 use shoal_model::secret::SecretKind;
 use shoal_model::{Secret, ServiceSpec};
@@ -58,7 +59,7 @@ pub(crate) fn routes(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// [`Invalid`] if a route names it, and it is too large.
-pub(crate) fn stopped_page(state: &State, config: &Secret) -> Result<(), Invalid> {
+pub(crate) fn route_page(state: &State, config: &Secret) -> Result<(), Invalid> {
     let user = state.route_secret_users(config).find(|_| config.spec.kind == SecretKind::Config);
     let Some(route) = user else { return Ok(()) };
     page_size(config)
@@ -68,7 +69,7 @@ pub(crate) fn stopped_page(state: &State, config: &Secret) -> Result<(), Invalid
 fn page_size(config: &Secret) -> Result<(), RouteError> {
     let bytes = config.newest.data.0.len();
     require(
-        bytes <= STOPPED_PAGE_BYTES_MAX,
+        bytes <= PAGE_BYTES_MAX,
         RouteError::LargePage { name: config.spec.name.clone(), bytes },
     )
 }
@@ -79,11 +80,11 @@ enum RouteError {
     #[error("secret `{name}` does not exist: create it from the output of `htpasswd -nB USER`")]
     NoSecret { name: String },
     #[error(
-        "`stopped-page`: config `{name}` does not exist: create it with `shoal config create {name} FILE`"
+        "config `{name}` does not exist: create the page with `shoal config create {name} FILE`"
     )]
     NoPage { name: String },
     #[error(
-        "`stopped-page`: config `{name}` has {bytes} bytes, and a page at most {STOPPED_PAGE_BYTES_MAX}: link to its images"
+        "config `{name}` has {bytes} bytes, and a page at most {PAGE_BYTES_MAX}: link to its images"
     )]
     LargePage { name: String, bytes: usize },
     #[error(
@@ -120,6 +121,8 @@ enum RouteError {
     AuthPort,
     #[error("the path of `forward-auth` must begin with `/`, and be percent-encoded")]
     AuthPath,
+    #[error(transparent)]
+    Option(#[from] OptionError),
 }
 
 fn require(holds: bool, otherwise: RouteError) -> Result<(), RouteError> {
@@ -131,9 +134,9 @@ fn needs(state: &State, spec: &ServiceSpec, route: &RouteSpec) -> Result<(), Rou
     if let Some(name) = route.basic_auth.as_ref().filter(|_| state.route_secret(route).is_none()) {
         return Err(RouteError::NoSecret { name: name.escape_debug().to_string() });
     }
-    if let Some(name) = &route.options.stopped_page {
+    for name in route.options.page_configs() {
         let missing = || RouteError::NoPage { name: name.escape_debug().to_string() };
-        page_size(state.route_page(route).ok_or_else(missing)?)?;
+        page_size(state.route_page(name).ok_or_else(missing)?)?;
     }
     if route.options.redirect.is_some() {
         return Ok(());
@@ -158,6 +161,7 @@ fn values(route: &RouteSpec) -> Result<(), RouteError> {
     }
     require(options.sticky_cookie.as_deref().is_none_or(is_token), RouteError::CookieName)?;
     require(options.body_bytes_max != Some(0), RouteError::EmptyBody)?;
+    route_options::check(options)?;
     options.forward_auth.as_ref().map_or(Ok(()), forward_auth)
 }
 
@@ -190,10 +194,8 @@ fn header_names<'a>(
     })
 }
 
-/// RFC 9110, section 5.6.2.
 fn is_token(text: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
+    text.len() <= NAME_BYTES_MAX && shoal_model::route_options::is_token(text)
 }
 
 fn blocks(list: &[IpNet]) -> Result<(), RouteError> {

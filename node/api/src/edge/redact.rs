@@ -14,6 +14,7 @@ use shoal_model::control::{ControlResponse, RouteView, ServiceView, WatchEvent};
 use shoal_model::placement::{FailedMove, Rebalance};
 use shoal_model::probe::ProbeKind;
 use shoal_model::route::{ForwardAuth, LabelOptions, RegexRedirect, RouteOptions, RouteSpec};
+use shoal_model::route_options::{ErrorPages, PageSource, RequestHeader};
 use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
@@ -264,6 +265,12 @@ impl Redact for RouteSpec {
             body_bytes_max: self.options.body_bytes_max,
             redirect: self.options.redirect,
             stopped_page: self.options.stopped_page,
+            request_headers: self.options.request_headers.redacted(),
+            cors: self.options.cors,
+            compression: self.options.compression,
+            rate_limits: self.options.rate_limits,
+            task_tls: self.options.task_tls,
+            error_pages: self.options.error_pages.map(Redact::redacted),
             // The target of a redirect may come from a config, and hold a token.
             labels: LabelOptions {
                 redirects: self.options.labels.redirects.into_iter().map(without_target).collect(),
@@ -271,6 +278,22 @@ impl Redact for RouteSpec {
             },
         };
         Self { key: self.key, port: self.port, options, basic_auth: self.basic_auth }
+    }
+}
+
+impl Redact for RequestHeader {
+    fn redacted(self) -> Self {
+        Self { value: hidden(&self.value), ..self }
+    }
+}
+
+impl Redact for ErrorPages {
+    fn redacted(mut self) -> Self {
+        // The query may come from a config, and hold a token.
+        if let PageSource::Service(service) = &mut self.source {
+            service.path = hidden(&service.path);
+        }
+        self
     }
 }
 

@@ -74,6 +74,7 @@ pub(crate) fn route(port: u16) -> ProxyRoute {
         htpasswd: None,
         auth_service_id: None,
         stopped: None,
+        error_page: None,
     }
 }
 
