@@ -12,6 +12,7 @@
 mod file;
 mod host;
 mod middleware;
+mod options;
 mod outcome;
 mod report;
 mod router;

@@ -2,16 +2,21 @@
 //!
 //! An error means that the route must not open. So an unknown setting is one, unless it is known to protect nothing.
 
+use crate::options;
 use crate::rule::{self, Region};
 use crate::schema;
 use crate::scope::{Definition, Refusal, Scope};
 use crate::section::{self, Label, Section, is_on};
 use crate::source::{LABELS_BYTES_MAX, Source};
 use shoal_model::route::{ForwardAuth, Host, RegexRedirect, RouteOptions};
+use shoal_model::route_options::{RequestHeader, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Middlewares of one router, with those of its chains. This also ends a chain that contains itself.
 const MIDDLEWARES_MAX: usize = 16;
+
+const SECOND: &str =
+    "it has no effect: of a router's middlewares of this kind, only the first counts";
 
 /// The settings of `headers` that stand for one header of the response. `None`: the label has its value. Of two for the
 /// same header the later one wins.
@@ -118,22 +123,7 @@ impl<'a> Effects<'a> {
         if kinds.len() > 1 {
             return Err(Refusal::of_label(first, "Traefik refuses a middleware of two kinds"));
         }
-        let (honoured, idle) = settings_of(kind);
-        for (key, label) in section {
-            let setting = key.split_once('.').map_or("", |(_, setting)| setting);
-            let is_idle = idle == ["*"] || idle.contains(&setting);
-            // In labels, such a mistake casts doubt on the whole service.
-            if middleware.source.id.is_none() && !schema::is_known_middleware(key, label) {
-                return Err(Refusal::of_label(
-                    label,
-                    "Traefik does not know this setting or its value",
-                ));
-            } else if is_idle {
-                self.notes.push(label.says("it has no effect"));
-            } else if *kind != "headers" && !honoured.contains(&setting) {
-                return Err(Refusal::of_label(label, "it is not supported"));
-            }
-        }
+        self.check_settings(scope, middleware, kind)?;
         let get = |setting: &str| section.get(&format!("{kind}.{setting}"));
         let need = |setting: &str| {
             let label = get(setting).filter(|label| !label.value.is_empty());
@@ -141,6 +131,8 @@ impl<'a> Effects<'a> {
                 Refusal::of_label(first, format!("the middleware lacks `{setting}`"))
             })
         };
+        self.check_order(kind, first)?;
+        let stage = self.stage();
         match *kind {
             "basicauth" => self.basic_auth(need("users")?, section)?,
             "ipallowlist" | "ipwhitelist" => self.allow(need("sourcerange")?)?,
@@ -153,12 +145,96 @@ impl<'a> Effects<'a> {
                 return Err(Refusal::of_label(first, "only a redirect to `https` is supported"));
             }
             "redirectregex" => self.redirect(need("regex")?, need("replacement")?, section)?,
-            "headers" => self.headers(section)?,
+            "headers" => self.headers(section, scope.settings.is_reviewed)?,
             "errors" if scope.services(middleware.source, &need("service")?.value).is_empty() => {
                 return Err(Refusal::of_label(need("service")?, "this service is not defined"));
             }
-            "errors" | "contenttype" => self.is_new = true,
+            "errors" | "contenttype" if !scope.settings.is_reviewed => self.is_new = true,
+            // Nodes of 0.1.0 may be among the proxies until the labels are reviewed, and know none of what follows.
+            _ if !scope.settings.is_reviewed => {}
+            "errors" => self.error_pages(scope, middleware, need("service")?),
+            "compress" => self.options.compression = options::compression(section, &mut self.notes),
+            "ratelimit" => self.options.rate_limits.extend(options::rate_limit(section, stage)),
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Refuses a middleware with a setting that is not supported, and notes those that have no effect.
+    fn check_settings(
+        &mut self,
+        scope: &Scope<'a>,
+        middleware: Definition<'a>,
+        kind: &str,
+    ) -> Result<(), Refusal> {
+        let (honoured, idle) = settings_of(kind, scope.settings.is_reviewed);
+        for (key, label) in middleware.section {
+            let setting = key.split_once('.').map_or("", |(_, setting)| setting);
+            let setting =
+                if setting.starts_with("statusrewrites.") { "statusrewrites" } else { setting };
+            let is_idle =
+                (idle == ["*"] && !honoured.contains(&setting)) || idle.contains(&setting);
+            // In labels, such a mistake casts doubt on the whole service.
+            if middleware.source.id.is_none() && !schema::is_known_middleware(key, label) {
+                return Err(Refusal::of_label(
+                    label,
+                    "Traefik does not know this setting or its value",
+                ));
+            } else if is_idle && setting.starts_with("sourcecriterion.ipstrategy") {
+                self.notes
+                    .push(label.says("it has no effect: `--trusted-proxy` says who the client is"));
+            } else if is_idle {
+                self.notes.push(label.says("it has no effect"));
+            } else if kind != "headers" && !honoured.contains(&setting) {
+                return Err(Refusal::of_label(label, "it is not supported"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The stage of the next middleware.
+    fn stage(&self) -> Stage {
+        let has_login = !self.options.users.is_empty() || self.options.forward_auth.is_some();
+        if has_login { Stage::AfterLogin } else { Stage::BeforeLogin }
+    }
+
+    /// Refuses a middleware that would judge a request without a header which an earlier one sets.
+    fn check_order(&self, kind: &str, label: &Label) -> Result<(), Refusal> {
+        let mut late =
+            self.options.request_headers.iter().filter(|header| header.stage == Stage::AfterLogin);
+        let misses_header = match kind {
+            "basicauth" => late.any(|header| header.name == "authorization"),
+            "forwardauth" => late.next().is_some(),
+            "redirectregex" => late.any(RequestHeader::is_host),
+            _ => false,
+        };
+        if misses_header {
+            return Err(Refusal::of_label(
+                label,
+                "put this middleware before `customrequestheaders`",
+            ));
+        }
+        Ok(())
+    }
+
+    fn error_pages(&mut self, scope: &Scope<'a>, middleware: Definition<'a>, service: &'a Label) {
+        let skips_strangers = !self.options.allow.is_empty();
+        match options::error_pages(scope, middleware, service, self.stage(), skips_strangers) {
+            Ok(_) if self.options.error_pages.is_some() => self.notes.push(service.says(SECOND)),
+            Ok(pages) => self.options.error_pages = Some(pages),
+            Err(refusal) => self.notes.push(refusal.text),
+        }
+    }
+
+    fn cors(&mut self, section: &Section) -> Result<(), Refusal> {
+        let cors = options::cors(section, self.stage())?;
+        if self.options.cors.is_none() {
+            self.options.cors = cors;
+        } else if cors.is_some() && cors != self.options.cors {
+            let is_of_cors =
+                |key: &str| key.strip_prefix("headers.").is_some_and(options::is_of_cors);
+            let labels = section.iter().filter(|(key, _)| is_of_cors(key));
+            self.notes.extend(labels.map(|(_, label)| label.says(SECOND)));
         }
         Ok(())
     }
@@ -248,7 +324,11 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    fn headers(&mut self, section: &Section) -> Result<(), Refusal> {
+    fn headers(&mut self, section: &Section, is_reviewed: bool) -> Result<(), Refusal> {
+        let stage = self.stage();
+        if is_reviewed {
+            self.cors(section)?;
+        }
         for (setting, name, fixed) in HEADERS {
             let Some(label) = section.get(&format!("headers.{setting}")) else { continue };
             if fixed.is_none() || label.boolean() == Some(true) {
@@ -257,10 +337,13 @@ impl<'a> Effects<'a> {
         }
         for (key, label) in section {
             let setting = key.strip_prefix("headers.").unwrap_or_default();
-            let sets_request = setting.starts_with("customrequestheaders.")
-                && !setting.ends_with(".x-forwarded-proto");
+            let of_request = setting.strip_prefix("customrequestheaders.");
+            let sets_request = of_request.is_some_and(|name| name != "x-forwarded-proto");
             if let Some(name) = setting.strip_prefix("customresponseheaders.") {
                 self.set_header(name, &label.value);
+            } else if let Some(name) = of_request.filter(|_| is_reviewed) {
+                let all = &mut self.options.request_headers;
+                options::add_request_header(all, name, label, stage, &mut self.notes)?;
             } else if setting == "stsseconds" {
                 let part = |key, text| if is_on(section, key) { text } else { "" };
                 let subdomains = part("headers.stsincludesubdomains", "; includeSubDomains");
@@ -272,7 +355,7 @@ impl<'a> Effects<'a> {
             } else if sets_request || setting.starts_with("allowedhosts") {
                 // The application may trust such a header because Traefik overwrites it.
                 return Err(Refusal::of_label(label, "it is not supported"));
-            } else if !setting.starts_with("sts") && HEADERS.iter().all(|row| row.0 != setting) {
+            } else if !is_read(setting, is_reviewed) {
                 self.notes.push(label.says("it has no effect"));
             }
         }
@@ -284,6 +367,13 @@ impl<'a> Effects<'a> {
         headers.retain(|(other, _)| other != name);
         headers.push((name.to_owned(), value.trim().replace('\n', " ")));
     }
+}
+
+/// Whether a setting of `headers` is read together with others.
+fn is_read(setting: &str, is_reviewed: bool) -> bool {
+    setting.starts_with("sts")
+        || HEADERS.iter().any(|row| row.0 == setting)
+        || (is_reviewed && options::is_of_cors(setting))
 }
 
 /// Appends the middlewares that `list` names, in the order in which they see a request.
@@ -306,8 +396,12 @@ fn expand<'a>(
     Ok(())
 }
 
-/// The settings of a kind that are honoured, and those that protect nothing and have no effect. `*` stands for all.
-fn settings_of(kind: &str) -> (&'static [&'static str], &'static [&'static str]) {
+/// The settings of a kind that are honoured, and those that protect nothing and have no effect. `*` stands for all
+/// others.
+fn settings_of(
+    kind: &str,
+    is_reviewed: bool,
+) -> (&'static [&'static str], &'static [&'static str]) {
     match kind {
         "basicauth" => (&["users", "removeheader"], &["realm"]),
         "ipallowlist" | "ipwhitelist" => (&["sourcerange"], &[]),
@@ -325,6 +419,27 @@ fn settings_of(kind: &str) -> (&'static [&'static str], &'static [&'static str])
         "redirectscheme" => (&["scheme", "permanent"], &["port"]),
         "redirectregex" => (&["regex", "replacement", "permanent"], &[]),
         "chain" => (&["middlewares"], &[]),
+        "compress" if is_reviewed => (
+            &[
+                "",
+                "encodings",
+                "excludedcontenttypes",
+                "includedcontenttypes",
+                "minresponsebodybytes",
+            ],
+            &["*"],
+        ),
+        "ratelimit" if is_reviewed => (
+            &[
+                "average",
+                "period",
+                "burst",
+                "sourcecriterion.requestheadername",
+                "sourcecriterion.requesthost",
+            ],
+            &["*"],
+        ),
+        "errors" if is_reviewed => (&["status", "service", "query", "statusrewrites"], &["*"]),
         "compress" | "ratelimit" | "inflightreq" | "retry" | "circuitbreaker" | "errors"
         | "contenttype" => (&[], &["*"]),
         _ => (&[], &[]),

@@ -5,7 +5,9 @@ use crate::router::{Claim, Opening};
 use crate::scope::RefusalKind;
 use shoal_model::error::printable;
 use shoal_model::route::RouteTls;
+use shoal_model::route_options::RateLimit;
 use shoal_model::traefik::{LabelRoute, LabelRouteState};
+use std::time::Duration;
 
 /// The most characters of each text. Labels may hold anything.
 const CHARS_MAX: usize = 600;
@@ -45,6 +47,11 @@ fn describe(opening: &Opening<'_>) -> String {
     }
     let blocks = Vec::from_iter(options.allow.iter().map(ToString::to_string));
     let auth = options.forward_auth.as_ref();
+    let headers = Vec::from_iter(options.request_headers.iter().map(|header| header.name.as_str()));
+    let rate = |limit: &RateLimit| {
+        format!("{}/{:?}", limit.requests, Duration::from_millis(limit.period_ms))
+    };
+    let rates = Vec::from_iter(options.rate_limits.iter().map(rate));
     let parts = [
         (opening.port != 0).then(|| format!("to {}:{}", opening.service.name, opening.port)),
         (!is_guarded(options) && opening.port != 0).then(|| "no guard".to_owned()),
@@ -54,6 +61,12 @@ fn describe(opening: &Opening<'_>) -> String {
         (!blocks.is_empty()).then(|| format!("allow {}", blocks.join(" "))),
         (!options.labels.redirects.is_empty()).then(|| "redirect by expression".to_owned()),
         (options.tls == RouteTls::Off).then(|| "plain HTTP".to_owned()),
+        options.task_tls.then(|| "HTTPS to the task".to_owned()),
+        (!options.request_headers.is_empty()).then(|| format!("sets {}", headers.join(" "))),
+        options.cors.as_ref().map(|_| "CORS".to_owned()),
+        options.compression.as_ref().map(|_| "compression".to_owned()),
+        (!rates.is_empty()).then(|| format!("rate limit {}", rates.join(" and "))),
+        options.error_pages.as_ref().map(|_| "pages for errors".to_owned()),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join(", ")
 }

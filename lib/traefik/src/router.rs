@@ -144,6 +144,7 @@ struct Target<'a> {
     service: &'a Source,
     port: u16,
     protocol: BackendProtocol,
+    task_tls: bool,
     sticky_cookie: Option<String>,
 }
 
@@ -266,14 +267,17 @@ impl<'a> Router<'_, 'a> {
             ));
         }
         effects.is_new |= chosen.source.id != self.source.id;
-        read_target(chosen, &mut effects.notes)
+        read_target(chosen, self.scope.settings.is_reviewed, &mut effects.notes)
     }
 
     fn claim(&self, term: &'a Term, judged: &Result<Judged<'a>, Refusal>) -> Claim<'a> {
         let opening = judged.as_ref().map_err(Refusal::clone);
         let opening = opening.and_then(|judged| self.opening(term, judged));
         let is_unguarded = |opening: &&Opening<'_>| {
+            // A task may believe a header only because the router overwrites it.
+            let mut request_headers = opening.options.request_headers.iter();
             !is_guarded(&opening.options)
+                && request_headers.all(|header| header.name == "x-forwarded-proto")
                 && opening.options.labels.redirects.is_empty()
                 && opening.options.body_bytes_max.is_none()
         };
@@ -320,6 +324,7 @@ impl<'a> Router<'_, 'a> {
                 opening.service = target.service;
                 opening.port = target.port;
                 opening.options.protocol = target.protocol;
+                opening.options.task_tls = target.task_tls;
                 opening.options.sticky_cookie.clone_from(&target.sticky_cookie);
             }
         }
@@ -329,6 +334,7 @@ impl<'a> Router<'_, 'a> {
 
 fn read_target<'a>(
     service: Definition<'a>,
+    is_reviewed: bool,
     notes: &mut Vec<String>,
 ) -> Result<Target<'a>, Refusal> {
     if service.source.is_out_of_reach {
@@ -337,7 +343,8 @@ fn read_target<'a>(
         return Err(why.to_owned().into());
     }
     let protocol = BackendProtocol::Http;
-    let mut target = Target { service: service.source, port: 0, protocol, sticky_cookie: None };
+    let mut target =
+        Target { service: service.source, port: 0, protocol, task_tls: false, sticky_cookie: None };
     for (key, label) in service.section {
         match (key.strip_prefix("loadbalancer.").unwrap_or_default(), label.value.trim()) {
             ("server.port", port) => {
@@ -346,11 +353,14 @@ fn read_target<'a>(
             }
             ("server.scheme", "h2c") => target.protocol = BackendProtocol::H2c,
             ("server.scheme", "http") | ("passhostheader", "true") => {}
+            ("server.scheme", "https") if is_reviewed => target.task_tls = true,
+            ("server.scheme", "https") => return Err(Refusal::of_label(label, UNREVIEWED)),
             ("server.scheme" | "server.url", _) => {
-                return Err(Refusal::of_label(
-                    label,
-                    "tasks are reached by plain HTTP, inside the encrypted mesh",
-                ));
+                let way = "give `server.port`, and the scheme `http`, `https` or `h2c`";
+                return Err(Refusal::of_label(label, way));
+            }
+            ("serverstransport", _) => {
+                notes.push(label.says("it has no effect: no certificate of a task is checked"));
             }
             ("sticky.cookie.name", name) => {
                 let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -2,6 +2,7 @@
 
 use super::*;
 use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
+use shoal_model::route_options::{CountedBy, Stage};
 use shoal_model::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 
@@ -376,4 +377,65 @@ fn an_upgrade_opens_nothing_that_was_switched_off() {
     for labels in ["enable=fAlse", "r.b.middlewares=x"] {
         Cluster::default().check(&format!("{SITE}\n{labels}"), "", "");
     }
+}
+
+#[test]
+fn options_take_their_stage_from_the_order_of_the_middlewares() {
+    let definitions = "m.login.basicauth.users=a:b\nm.h.headers.customRequestHeaders.X-A=1\n\
+        m.h.headers.accessControlAllowOriginList=*\nm.r.ratelimit.average=5\nm.r.ratelimit.period=1m\n\
+        m.r.ratelimit.sourceCriterion.requestHeaderName=Key\nm.e.errors.status=500-599\nm.e.errors.service=s0";
+    for (order, stage) in [("h,r,e,login", Stage::BeforeLogin), ("login,h,r,e", Stage::AfterLogin)]
+    {
+        let options = options(&format!("m.x.chain.middlewares={order}\n{definitions}"));
+        let limit = &options.rate_limits[0];
+        assert_eq!((limit.requests, limit.period_ms, limit.burst), (5, 60_000, Some(1)));
+        assert_eq!(limit.counted_by, CountedBy::Header("key".into()));
+        let stages = [
+            options.request_headers[0].stage,
+            options.cors.as_ref().unwrap().stage,
+            limit.stage,
+            options.page_service().unwrap().stage,
+        ];
+        assert_eq!(stages, [stage; 4]);
+    }
+}
+
+#[test]
+fn request_header_that_is_not_honoured_closes_its_route() {
+    let router = format!("{SITE}\nr.all.middlewares=x,y\nm.y.forwardauth.address=http://sso");
+    for (header, routes, expected_reports) in [
+        ("X-A=1", "+a.io", "sets x-a"),
+        ("Connection=Upgrade", "+a.io", "only the proxy sets"),
+        ("X A=1", "", "does not allow"),
+        ("Host=inner", "", "before `customrequestheaders`"),
+    ] {
+        check(
+            &format!("{router}\nm.x.headers.customrequestheaders.{header}"),
+            routes,
+            expected_reports,
+        );
+    }
+    let narrow = "r.b.rule=Host(`a.io`) && Method(`POST`)\nr.b.middlewares=x";
+    check(&format!("{SITE}\n{narrow}\nm.x.headers.customrequestheaders.Role=guest"), "", "");
+}
+
+#[test]
+fn labels_give_proxies_of_an_older_version_no_new_option() {
+    let upgraded = Cluster::default();
+    let router = format!("{SITE}\nr.all.middlewares=x");
+    for label in [
+        "compress=true",
+        "ratelimit.average=1",
+        "headers.accesscontrolalloworiginlist=*",
+        "headers.customrequestheaders.X-Forwarded-Proto=https",
+    ] {
+        let mut translation = upgraded.translate(&format!("{router}\nm.x.{label}"));
+        let options = translation.routes.pop_first().unwrap().1.spec.options;
+        assert_eq!(RouteOptions { partial_segment: false, ..options }, RouteOptions::default());
+    }
+    upgraded.check(&format!("{router}\nm.x.headers.customrequestheaders.Role=guest"), "", "");
+    upgraded.check(&format!("{router}\nm.x.errors.status=500\nm.x.errors.service=s0"), "", "");
+    let https = format!("{SITE}\ns.s0.loadbalancer.server.scheme=https");
+    upgraded.check(&https, "", "0.1.0 did not");
+    check(&https, "a.io", "HTTPS to the task");
 }

@@ -17,7 +17,7 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -128,7 +128,14 @@ async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     let unanswered_since = task.vitals.at(port).unanswered_since;
     if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE) {
         let stream = timeout(REACTION_TIMEOUT, TcpStream::connect(task.socket(port))).await??;
-        if reacts(stream).await {
+        let has_reacted = match &route.options.task_tls {
+            // A server of TLS logs a connection that ends before the handshake. One that fails it serves nobody.
+            Some(tls) => {
+                matches!(reaction(tls.secure(stream, probe::is_http2(route))).await, Some(Ok(_)))
+            }
+            None => reaction(stream).await.is_some(),
+        };
+        if has_reacted {
             task.vitals.reacted(port);
             return Ok(true);
         }
@@ -145,13 +152,13 @@ async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     }
 }
 
-/// Whether the program closes a connection that has nothing to say, or says something itself.
-async fn reacts(mut stream: TcpStream) -> bool {
+/// `None` unless the program closes a connection that has nothing to say, or says something itself.
+async fn reaction(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<io::Result<usize>> {
     let closing = async {
         stream.shutdown().await?;
         stream.read(&mut [0; 1_024]).await
     };
-    timeout(REACTION_TIMEOUT, closing).await.is_ok()
+    timeout(REACTION_TIMEOUT, closing).await.ok()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::meter::Origin;
 use crate::service::Target;
 use crate::tally::Tally;
 use crate::task::{Lease, Task};
+use crate::task_tls::TaskTls;
 use crate::upload::{Progress, Upload};
 use hyper::body::{Body, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
@@ -32,6 +33,7 @@ pub(crate) struct Exchange<'a> {
     /// Where the request's route leads by now. It is asked only when no task is left to try.
     pub(crate) present_target: &'a (dyn Fn() -> Option<Target> + Sync),
     pub(crate) is_http2: bool,
+    pub(crate) tls: Option<&'a TaskTls>,
     /// `None` for a question to another service, which says nothing about a version.
     pub(crate) origin: Option<Origin>,
     pub(crate) sticky: Option<&'a [u8]>,
@@ -127,10 +129,11 @@ impl Exchange<'_> {
         may_reuse: bool,
     ) -> Result<(Lease, Link, bool), StatusCode> {
         let mut deadline = None;
+        let tls_name = self.tls.map(|tls| tls.id);
         let owner = binding.map(|binding| binding.owner);
         let sticky = self.sticky.or(binding.and_then(|binding| binding.task.as_deref()));
         loop {
-            let kind = Kind { port: self.target.port, is_http2: self.is_http2, owner };
+            let kind = Kind { port: self.target.port, is_http2: self.is_http2, tls_name, owner };
             let lease = self.target.service.choose(kind.port, sticky, tried);
             if lease.is_none() && self.follow_route() {
                 tried.clear();
@@ -159,7 +162,7 @@ impl Exchange<'_> {
                 continue;
             };
             let was_avoided = lease.task.is_avoided(kind.port);
-            let connecting = Link::connect(lease.task.socket(kind.port), kind);
+            let connecting = Link::connect(lease.task.socket(kind.port), kind, self.tls);
             // Boxed, so that the future of every request is not as large as this rare one.
             match Box::pin(timeout(self.limits.connect, connecting)).await {
                 Ok(Ok(link)) => {

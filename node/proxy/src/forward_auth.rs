@@ -3,22 +3,14 @@
 use crate::exchange::Exchange;
 use crate::headers::{self, is_alias, remove_if, text};
 use crate::limits::Limits;
-use crate::link::BUFFER_BYTES;
 use crate::reply::{self, Content};
 use crate::router::host_name;
 use crate::service::Target;
 use crate::table::Authority;
-use crate::task::Lease;
 use crate::upload::Upload;
-use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
-use std::pin::Pin;
-use std::time::Duration;
-
-/// For how long an admitted request waits for the body of the authority's answer.
-const DRAIN: Duration = Duration::from_secs(1);
 
 /// `None` admits the request, which then has the authority's headers. Otherwise the response is the client's.
 /// `cookies` gets those that the authority sets while it admits.
@@ -59,6 +51,7 @@ pub(crate) async fn ask(
         target,
         present_target,
         is_http2: false,
+        tls: None,
         origin: None,
         sticky: None,
         login: None,
@@ -76,7 +69,7 @@ pub(crate) async fn ask(
         }
     }
     cookies.extend(answer.headers().get_all(header::SET_COOKIE).iter().cloned());
-    drain(answer.into_body(), lease).await;
+    reply::drain(answer.into_body(), lease).await;
     Ok(None)
 }
 
@@ -90,19 +83,4 @@ pub(crate) fn pass_cookies(mut cookies: Vec<HeaderValue>, headers: &mut HeaderMa
     for cookie in cookies {
         headers.append(header::SET_COOKIE, cookie);
     }
-}
-
-/// Reads a short body to its end, since only then the connection can carry the next question.
-async fn drain(mut body: Incoming, mut lease: Lease) {
-    let Some(link) = &mut lease.link else { return };
-    let reading = async {
-        let mut bytes = 0;
-        while bytes <= BUFFER_BYTES
-            && let Some(Ok(frame)) =
-                std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-        {
-            bytes += frame.data_ref().map_or(0, bytes::Bytes::len);
-        }
-    };
-    let _ended = tokio::time::timeout(DRAIN, link.driving(reading)).await;
 }

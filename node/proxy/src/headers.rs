@@ -27,6 +27,27 @@ pub(crate) fn has_item(headers: &HeaderMap, name: HeaderName, item: &str) -> boo
     items(headers, name).any(|found| found.eq_ignore_ascii_case(item.as_bytes()))
 }
 
+/// The type of a message's body, without its parameters. It is empty if the message names none.
+pub(crate) fn media_type(headers: &HeaderMap) -> &str {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    value.and_then(|value| value.split(';').next()).unwrap_or_default().trim()
+}
+
+/// Whether the response is a stream of events or of pictures. It never ends by itself, and its client asks again.
+pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
+    let media_type = media_type(headers);
+    ["text/event-stream", "multipart/x-mixed-replace"]
+        .iter()
+        .any(|endless| media_type.eq_ignore_ascii_case(endless))
+}
+
+/// Tells caches that a response depends on the request's header `name`.
+pub(crate) fn vary(headers: &mut HeaderMap, name: &'static str) {
+    if !has_item(headers, header::VARY, name) && !has_item(headers, header::VARY, "*") {
+        headers.append(header::VARY, HeaderValue::from_static(name));
+    }
+}
+
 /// Whether the body's framing is one that every parser reads alike.
 pub fn is_plainly_framed(headers: &HeaderMap) -> bool {
     let mut codings = items(headers, header::TRANSFER_ENCODING);

@@ -18,6 +18,8 @@
 //! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
 //! * `readiness` tells load balancers whether this node is in service.
+//! * `options` joins what a route may do besides: `request_headers`, `cors`, `rate_limit`, `compression`, `error_page`
+//!   and `task_tls`.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
 //!
@@ -36,7 +38,10 @@
 mod access_log;
 mod activity;
 mod checks;
+mod compression;
+mod cors;
 mod dead_machines;
+mod error_page;
 mod exchange;
 mod forward_auth;
 pub mod headers;
@@ -47,14 +52,17 @@ mod listener;
 mod locality;
 mod login;
 mod meter;
+mod options;
 mod password;
 pub mod path;
 pub mod preamble;
 mod probe;
 mod readiness;
+mod rate_limit;
 mod redirect;
 mod reply;
 mod request;
+mod request_headers;
 pub mod request_line;
 pub mod router;
 mod service;
@@ -63,6 +71,7 @@ mod survey;
 mod table;
 mod tally;
 mod task;
+mod task_tls;
 mod tls;
 mod tunnel;
 mod upload;
@@ -120,6 +129,7 @@ impl Proxy {
             connections: Places::new(limits.connections, limits.connections),
             requests: Places::new(limits.requests, limits.requests_per_address),
             checker: Default::default(),
+            buckets: Default::default(),
             is_stopping: Default::default(),
             arrivals: Default::default(),
             checked_at: Default::default(),

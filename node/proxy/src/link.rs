@@ -3,6 +3,7 @@
 //! A connection of HTTP/1.1 has no task of its own. The request that holds it drives it, so no request crosses threads.
 
 use crate::login::Owner;
+use crate::task_tls::{NameId, TaskTls};
 use crate::upload::Upload;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
@@ -43,6 +44,8 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Spawne
 pub(crate) struct Kind {
     pub(crate) port: u16,
     pub(crate) is_http2: bool,
+    /// `None` without TLS.
+    pub(crate) tls_name: Option<NameId>,
     /// The only client that may use it, because that has [logged in](crate::login) on it.
     pub(crate) owner: Option<Owner>,
 }
@@ -99,7 +102,11 @@ impl Cutter {
 }
 
 impl Link {
-    pub(crate) async fn connect(address: SocketAddr, kind: Kind) -> io::Result<Self> {
+    pub(crate) async fn connect(
+        address: SocketAddr,
+        kind: Kind,
+        tls: Option<&TaskTls>,
+    ) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         // A silent stream ends 24 s after its machine has died. Several probes fit into a shorter timeout.
@@ -107,31 +114,15 @@ impl Link {
         let probes = probes.with_interval(Duration::from_secs(2)).with_retries(7);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
         let orders = Arc::new(Orders::default());
-        let wire = TokioIo::new(Wire {
+        let wire = Wire {
             stream,
             orders: Arc::clone(&orders),
             ack_timeout_ms: 0,
             is_http2: kind.is_http2,
-        });
-        let (sender, driver): (_, Option<Driver>) = if kind.is_http2 {
-            let mut builder = http2::Builder::new(Spawner);
-            builder
-                .initial_stream_window_size(4 * BUFFER_BYTES as u32)
-                .max_send_buf_size(BUFFER_BYTES);
-            builder.max_header_list_size(BUFFER_BYTES as u32);
-            let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
-            drop(shoal_spawn::spawn(connection));
-            (Sender::Two(sender), None)
-        } else {
-            let mut builder = http1::Builder::new();
-            builder.max_buf_size(BUFFER_BYTES).max_headers(HEADERS_MAX);
-            // Some programs mind the case of a name. One that came without a case gets the usual one.
-            builder.preserve_header_case(true).title_case_headers(true);
-            // The client gets these in their proper form (RFC 9112, section 5).
-            builder.allow_obsolete_multiline_headers_in_responses(true);
-            builder.allow_spaces_after_header_name_in_responses(true);
-            let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
-            (Sender::One(sender), Some(Box::pin(connection.with_upgrades())))
+        };
+        let (sender, driver) = match tls {
+            Some(tls) => begin_http(tls.secure(wire, kind.is_http2), kind.is_http2).await?,
+            None => begin_http(wire, kind.is_http2).await?,
         };
         Ok(Self { kind, sender, driver, orders })
     }
@@ -189,6 +180,32 @@ impl Link {
             future.as_mut().poll(context)
         })
         .await
+    }
+}
+
+async fn begin_http<S>(stream: S, is_http2: bool) -> io::Result<(Sender, Option<Driver>)>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let wire = TokioIo::new(stream);
+    if is_http2 {
+        let mut builder = http2::Builder::new(Spawner);
+        builder.initial_stream_window_size(4 * BUFFER_BYTES as u32).max_send_buf_size(BUFFER_BYTES);
+        builder.max_header_list_size(BUFFER_BYTES as u32);
+        let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
+        drop(shoal_spawn::spawn(connection));
+        Ok((Sender::Two(sender), None))
+    } else {
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(BUFFER_BYTES).max_headers(HEADERS_MAX);
+        // Some programs mind the case of a name. One that came without a case gets the usual one.
+        builder.preserve_header_case(true).title_case_headers(true);
+        // The client gets these in their proper form (RFC 9112, section 5).
+        builder.allow_obsolete_multiline_headers_in_responses(true);
+        builder.allow_spaces_after_header_name_in_responses(true);
+        let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
+        let driver: Driver = Box::pin(connection.with_upgrades());
+        Ok((Sender::One(sender), Some(driver)))
     }
 }
 

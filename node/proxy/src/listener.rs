@@ -178,7 +178,7 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         // It is taken before any work, since even a redirect holds memory until the client has read it.
         let place = connection.shared.requests.take(connection.place.address());
         let open = connection.activity.begin();
-        let ticket = Ticket { open, place, entry: None, cookies: Vec::new() };
+        let ticket = Ticket { open, place, entry: None, cookies: Vec::new(), is_admitted: false };
         Box::pin(async move { Ok(request::handle(connection, request, ticket).await) })
     }
 }

@@ -14,6 +14,7 @@ use hyper::body::Body as _;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
 use shoal_model::route::{BackendProtocol, RouteTls};
+use shoal_model::route_options::Stage;
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -56,8 +57,11 @@ pub(crate) async fn send(
     task: &Task,
     request: Request<Upload>,
 ) -> Result<StatusCode, Failure> {
-    let kind = Kind { port: route.source.port, is_http2: is_http2(route), owner: None };
-    let mut link = Link::connect(task.socket(kind.port), kind).await.map_err(Failure::Connect)?;
+    let tls = route.options.task_tls.as_ref();
+    let tls_name = tls.map(|tls| tls.id);
+    let kind = Kind { port: route.source.port, is_http2: is_http2(route), tls_name, owner: None };
+    let mut link =
+        Link::connect(task.socket(kind.port), kind, tls).await.map_err(Failure::Connect)?;
     let response = link.send(request).await.map_err(|error| {
         if error.error().is_parse() { Failure::NotHttp } else { Failure::Closed }
     })?;
@@ -74,7 +78,7 @@ pub(crate) async fn send(
     Ok(status)
 }
 
-fn is_http2(route: &Route) -> bool {
+pub(crate) fn is_http2(route: &Route) -> bool {
     route.source.options.protocol == BackendProtocol::H2c
 }
 
@@ -89,8 +93,6 @@ pub(crate) fn request(route: &Route) -> Option<Request<Upload>> {
     let is_stripped = options.strip_prefix && !route.key.path.is_root();
     let path = if is_stripped { "/" } else { prefix };
     let mut request = Request::new(Upload::default());
-    let target = if is_http2(route) { format!("http://{host}{path}") } else { path.to_owned() };
-    *request.uri_mut() = target.parse::<Uri>().ok()?;
     // A task may grant more to a client on loopback, so the probe claims no address.
     let peer = Peer::new(Ipv4Addr::UNSPECIFIED.into(), options.tls != RouteTls::Off);
     let all = request.headers_mut();
@@ -100,8 +102,14 @@ pub(crate) fn request(route: &Route) -> Option<Request<Upload>> {
     if is_stripped {
         all.insert(headers::PREFIX, text(prefix.to_owned()));
     }
-    if is_http2(route) {
-        all.remove(header::HOST);
+    for stage in [Stage::BeforeLogin, Stage::AfterLogin] {
+        route.options.request_headers.set(stage, all);
     }
+    let target = if is_http2(route) {
+        format!("{}://{}{path}", route.scheme(), all.remove(header::HOST)?.to_str().ok()?)
+    } else {
+        path.to_owned()
+    };
+    *request.uri_mut() = target.parse::<Uri>().ok()?;
     Some(request)
 }

@@ -2,15 +2,22 @@
 
 use crate::access_log::Entry;
 use crate::activity::Open;
+use crate::compression::Encoder;
 use crate::headers;
 use crate::limits::Place;
+use crate::link::BUFFER_BYTES;
 use crate::task::Lease;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode, Version};
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// For how long a request waits for a body that nobody needs.
+const DRAIN: Duration = Duration::from_secs(1);
 
 pub(crate) enum Content {
     Own(Option<Bytes>),
@@ -25,10 +32,13 @@ pub(crate) struct Ticket {
     pub(crate) entry: Option<Box<Entry>>,
     /// What forward authentication has set when it admitted the request.
     pub(crate) cookies: Vec<HeaderValue>,
+    /// The request has passed the logins of its route.
+    pub(crate) is_admitted: bool,
 }
 
 pub(crate) struct Reply {
     pub(crate) content: Content,
+    pub(crate) encoder: Option<Box<Encoder>>,
     pub(crate) ticket: Ticket,
 }
 
@@ -51,9 +61,9 @@ pub(crate) fn own(status: StatusCode) -> Response<Content> {
     response
 }
 
-/// The answer of a service that is scaled to zero. No cache may keep it beyond that.
-pub(crate) fn stopped(page: &Bytes) -> Response<Content> {
-    let mut response = own(StatusCode::SERVICE_UNAVAILABLE);
+/// A page in HTML, or the proxy's own text if it is empty. No cache may keep it beyond the trouble that it tells of.
+pub(crate) fn page(status: StatusCode, page: &Bytes) -> Response<Content> {
+    let mut response = text(status, format!("{status}\n"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if !page.is_empty() {
         *response.body_mut() = Content::Own(Some(page.clone()));
@@ -71,7 +81,7 @@ pub(crate) fn relayed(
     if response.status().is_informational() || !headers::is_plainly_framed(response.headers()) {
         return Err(StatusCode::BAD_GATEWAY);
     }
-    if is_endless(response.headers()) {
+    if headers::is_endless(response.headers()) {
         lease.stop_awaiting();
     }
     headers::strip_hop_by_hop(response.headers_mut());
@@ -79,34 +89,49 @@ pub(crate) fn relayed(
     Ok(response.map(|body| Content::Relayed(body, lease)))
 }
 
-/// Whether the response is a stream of events or of pictures. It never ends by itself, and its client asks again.
-fn is_endless(headers: &HeaderMap) -> bool {
-    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let media_type = value.and_then(|value| value.split(';').next()).unwrap_or_default().trim();
-    ["text/event-stream", "multipart/x-mixed-replace"]
-        .iter()
-        .any(|endless| media_type.eq_ignore_ascii_case(endless))
+/// Reads a short body that nobody needs to its end, since only then the connection can carry the next request.
+pub(crate) async fn drain(mut body: Incoming, mut lease: Lease) {
+    let Some(link) = &mut lease.link else { return };
+    let reading = async {
+        let mut bytes = 0;
+        while bytes <= BUFFER_BYTES
+            && let Some(Ok(frame)) =
+                std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        {
+            bytes += frame.data_ref().map_or(0, Bytes::len);
+        }
+    };
+    let _ended = tokio::time::timeout(DRAIN, link.driving(reading)).await;
 }
 
-impl Body for Reply {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let Self { content, ticket } = self.get_mut();
-        let polled = match content {
-            Content::Own(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Content::Relayed(body, lease) => {
+impl Content {
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        match self {
+            Self::Own(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Relayed(body, lease) => {
                 let mut polled = Pin::new(&mut *body).poll_frame(context);
                 if let (Poll::Pending, Some(link)) = (&polled, &mut lease.link) {
                     link.drive(context);
                     polled = Pin::new(body).poll_frame(context);
                 }
-                polled
+                polled.map_err(io::Error::other)
             }
+        }
+    }
+}
+
+impl Body for Reply {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let Self { content, encoder, ticket } = self.get_mut();
+        let polled = match encoder {
+            Some(encoder) => encoder.poll_frame(context, |context| content.poll_frame(context)),
+            None => content.poll_frame(context),
         };
         match &polled {
             Poll::Pending => ticket.open.starved(),
@@ -119,6 +144,9 @@ impl Body for Reply {
     }
 
     fn is_end_stream(&self) -> bool {
+        if let Some(encoder) = &self.encoder {
+            return encoder.is_end_stream();
+        }
         match &self.content {
             Content::Own(bytes) => bytes.is_none(),
             Content::Relayed(body, _) => body.is_end_stream(),
@@ -130,6 +158,7 @@ impl Body for Reply {
             Content::Own(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64)
             }
+            Content::Relayed(..) if self.encoder.is_some() => SizeHint::new(),
             Content::Relayed(body, _) => body.size_hint(),
         }
     }

@@ -17,6 +17,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri, Version};
 use shoal_model::route::{BackendProtocol, RouteTls};
+use shoal_model::route_options::Stage;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,16 +35,16 @@ pub(crate) async fn handle(
     let is_head = request.method() == Method::HEAD;
     let is_http2 = request.version() == Version::HTTP_2;
     let upgrade_request = UpgradeRequest::of(&mut request);
+    let mut encoder = None;
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
             let origin = Origin::visitor(client.address, request.uri().path());
             let tally = route.tallies.begin(started);
             let passage =
                 Passage { connection: &connection, route: &route, origin, client, tally: &tally };
-            let mut response =
+            let mut wishes = route.options.wishes(&request, client);
+            let response =
                 passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
-            forward_auth::pass_cookies(std::mem::take(&mut ticket.cookies), response.headers_mut());
-            set_headers(&route, &mut response);
             // A service that was scaled to zero is meant to answer 503.
             let has_failed = response.status().is_server_error() && route.stopped.is_none();
             // The proxy's own redirects and refusals don't show that a site works.
@@ -53,6 +54,12 @@ pub(crate) async fn handle(
             }
             route.count(response.status(), started.elapsed());
             tally.answered(response.status().as_u16());
+            let limits = &connection.shared.limits;
+            let mut response =
+                route.options.with_page(&mut wishes, response, ticket.is_admitted, limits).await;
+            forward_auth::pass_cookies(std::mem::take(&mut ticket.cookies), response.headers_mut());
+            set_headers(&route, &mut response);
+            encoder = route.options.finish(wishes, &mut response);
             response
         }
         Ok(Direction::Challenge(answer)) => reply::text(StatusCode::OK, answer),
@@ -75,7 +82,7 @@ pub(crate) async fn handle(
         entry.line.status = status.as_u16();
     }
     ticket.open.delivered();
-    response.map(|content| Reply { content, ticket })
+    response.map(|content| Reply { content, encoder, ticket })
 }
 
 enum Direction {
@@ -178,48 +185,26 @@ impl Passage<'_> {
         let shared = &self.connection.shared;
         let options = &self.route.source.options;
         let (mut head, body) = request.into_parts();
-        if !options.allow.is_empty() && !is_in(&options.allow, self.client.address) {
-            return Err(StatusCode::FORBIDDEN);
-        }
-        if options.tls == RouteTls::Off && self.connection.peer.is_tls {
-            return Err(StatusCode::NOT_FOUND);
-        }
-        if let Some(redirect) = self.redirect(&head) {
-            return Ok(redirect);
-        }
-        // Behind a trusted proxy, the real client is known only now. The request is counted against that client's limit
-        // instead.
-        if self.connection.place.address() != Some(self.client.address) {
-            ticket.place = None;
-            let place = shared.requests.take(Some(self.client.address));
-            ticket.place = Some(place.ok_or(StatusCode::TOO_MANY_REQUESTS)?);
-        }
-        headers::remove_aliases(&mut head.headers, &self.route.login_headers);
-        if self.route.users.is_some() || options.forward_auth.is_some() {
-            // Boxed, so that requests without a login have a small future.
-            if let Some(refusal) = Box::pin(self.authenticate(&mut head, ticket)).await? {
-                return Ok(refusal);
-            }
-        }
-        let redirects = self.route.redirects.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-        if let Some(redirect) = redirects.answer(&head, self.client.is_secure) {
-            return Ok(redirect);
+        if let Some(answer) = self.admit(&mut head, ticket).await? {
+            return Ok(answer);
         }
         if self.route.source.port == 0 {
             return Err(StatusCode::FORBIDDEN);
         }
         if let Some(page) = &self.route.stopped {
-            return Ok(reply::stopped(page));
+            return Ok(reply::page(StatusCode::SERVICE_UNAVAILABLE, page));
         }
         let cookie = options.sticky_cookie.as_deref();
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
+        self.route.options.request_headers.set(Stage::AfterLogin, &mut head.headers);
         let (request, is_http2) = self.outgoing(head, body, upgrade_request.as_ref())?;
         self.route.service.visit();
         let exchange = Exchange {
             target: self.route.target(),
             present_target: &|| Some(shared.table().successor(self.route)?.target()),
             is_http2,
+            tls: self.route.options.task_tls.as_ref(),
             origin: Some(self.origin),
             sticky: sticky.as_deref(),
             // A trusted proxy sends the requests of many clients over one connection.
@@ -246,6 +231,53 @@ impl Passage<'_> {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }
         Ok(response)
+    }
+
+    /// Takes the request through the route's guards. `None` admits it, and otherwise the response is the client's.
+    async fn admit(
+        &self,
+        head: &mut Parts,
+        ticket: &mut Ticket,
+    ) -> Result<Option<Response<Content>>, StatusCode> {
+        let shared = &self.connection.shared;
+        let options = &self.route.source.options;
+        if !options.allow.is_empty() && !is_in(&options.allow, self.client.address) {
+            return Err(StatusCode::FORBIDDEN);
+        }
+        if options.tls == RouteTls::Off && self.connection.peer.is_tls {
+            return Err(StatusCode::NOT_FOUND);
+        }
+        if let Some(redirect) = self.redirect(head) {
+            return Ok(Some(redirect));
+        }
+        // Behind a trusted proxy, the real client is known only now. The request is counted against that client's limit
+        // instead.
+        if self.connection.place.address() != Some(self.client.address) {
+            ticket.place = None;
+            let place = shared.requests.take(Some(self.client.address));
+            ticket.place = Some(place.ok_or(StatusCode::TOO_MANY_REQUESTS)?);
+        }
+        headers::remove_aliases(&mut head.headers, &self.route.login_headers);
+        if self.route.options.is_broken {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
+        let answer = |stage: Stage, head: &Parts| {
+            self.route.options.answer(stage, &self.route.key, head, self.client, &shared.buckets)
+        };
+        if let Some(answer) = answer(Stage::BeforeLogin, head) {
+            return Ok(Some(answer));
+        }
+        self.route.options.request_headers.set(Stage::BeforeLogin, &mut head.headers);
+        if self.route.users.is_some() || options.forward_auth.is_some() {
+            // Boxed, so that requests without a login have a small future.
+            if let Some(refusal) = Box::pin(self.authenticate(head, ticket)).await? {
+                return Ok(Some(refusal));
+            }
+        }
+        ticket.is_admitted = true;
+        let redirects = self.route.redirects.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        let redirect = redirects.answer(head, self.client.is_secure);
+        Ok(redirect.or_else(|| answer(Stage::AfterLogin, head)))
     }
 
     /// `None` if the route has no such cookie, or the client has `sent` the right one.
@@ -322,7 +354,9 @@ impl Passage<'_> {
             let prefix = self.route.key.path.as_str();
             let rest = path::without_prefix(head.uri.path(), prefix);
             head.uri = with_path(&head.uri, &rest.ok_or(StatusCode::BAD_REQUEST)?)?;
-            head.headers.insert(headers::PREFIX, text(prefix.to_owned()));
+            if self.route.options.request_headers.get(&headers::PREFIX).is_none() {
+                head.headers.insert(headers::PREFIX, text(prefix.to_owned()));
+            }
         }
         let content_type =
             head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
@@ -339,8 +373,9 @@ impl Passage<'_> {
         }
         if is_http2 {
             let host = head.headers.remove(header::HOST).ok_or(StatusCode::BAD_REQUEST)?;
-            let uri =
-                hyper::http::uri::Builder::from(head.uri).scheme("http").authority(host.as_bytes());
+            let uri = hyper::http::uri::Builder::from(head.uri)
+                .scheme(self.route.scheme())
+                .authority(host.as_bytes());
             head.uri = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
         }
         // A call of gRPC may be a stream on which the client has nothing to say for long.

@@ -5,6 +5,7 @@ use crate::headers::Peer;
 use crate::limits::{Limits, Place, Places};
 use crate::login::Login;
 use crate::password::Checker;
+use crate::rate_limit::Buckets;
 use crate::table::Table;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub(crate) struct Shared {
     pub(crate) connections: Arc<Places>,
     pub(crate) requests: Arc<Places>,
     pub(crate) checker: Checker,
+    pub(crate) buckets: Buckets,
     /// See [`shoal_model::ingress::ProxyHealth::arrivals`].
     pub(crate) arrivals: [AtomicU64; 2],
     /// When a load balancer has last asked whether this node is in service.

@@ -2,6 +2,7 @@
 
 use crate::headers::is_forgeable;
 use crate::meter::MeterSlot;
+use crate::options::Options;
 use crate::password::Users;
 use crate::redirect::Redirects;
 use crate::router::{Matching, Router};
@@ -46,6 +47,7 @@ pub(crate) struct Route {
     pub(crate) login_headers: Vec<HeaderName>,
     /// `None` if they can't be compiled: nobody is admitted.
     pub(crate) redirects: Option<Redirects>,
+    pub(crate) options: Options,
     pub(crate) meter: MeterSlot,
     /// [`ProxyRoute::stopped`], in a form that responses share.
     pub(crate) stopped: Option<Bytes>,
@@ -79,7 +81,9 @@ impl Table {
         let logins = login_headers(state);
         for (key, source) in &state.routes {
             let login_headers = logins.get(&source.service_id).cloned().unwrap_or_default();
-            for id in source.auth_service_id.iter().chain([&source.service_id]) {
+            let page_service_id = source.options.page_service().map(|pages| &pages.service_id);
+            let asked = source.auth_service_id.iter().chain(page_service_id);
+            for id in asked.chain([&source.service_id]) {
                 next.services
                     .entry(*id)
                     .or_insert_with(|| self.services.get(id).cloned().unwrap_or_default());
@@ -166,6 +170,12 @@ impl Table {
                 "it admits nobody, because its forward authentication can't be asked".to_owned(),
             );
         }
+        let page_service = source.options.page_service();
+        let page_service = page_service.and_then(|pages| self.services.get(&pages.service_id));
+        let options = Options::new(key, source, page_service.cloned());
+        if options.is_broken {
+            problems.push("it admits nobody, because one of its options can't be used".to_owned());
+        }
         Route {
             key: key.clone(),
             source: source.clone(),
@@ -175,6 +185,7 @@ impl Table {
             response_headers,
             login_headers: Vec::new(),
             redirects: Redirects::compile(&source.options.labels.redirects),
+            options,
             meter: MeterSlot::default(),
             stopped: source.stopped.clone().map(Bytes::from),
             tallies: Arc::default(),
@@ -271,6 +282,11 @@ impl Route {
 
     pub(crate) fn target(&self) -> Target {
         Target { service: Arc::clone(&self.service), port: self.source.port }
+    }
+
+    /// The scheme in which the tasks are asked.
+    pub(crate) fn scheme(&self) -> &'static str {
+        if self.source.options.task_tls { "https" } else { "http" }
     }
 
     pub(crate) fn count(&self, status: StatusCode, time: Duration) {

@@ -1,0 +1,199 @@
+//! Gives a failed response the body of a page: a config, or the answer of another service.
+//!
+//! The response has been counted before, so a page hides no failure from the leader. If there is no page, the response
+//! stays as it is.
+
+use crate::exchange::Exchange;
+use crate::headers::{self, Client, is_in};
+use crate::limits::Limits;
+use crate::path::escape_byte;
+use crate::reply::{self, Content};
+use crate::service::{Service, Target};
+use crate::upload::Upload;
+use bytes::Bytes;
+use hyper::header::{self, HeaderMap};
+use hyper::{Method, Request, Response, StatusCode, Uri};
+use ipnet::IpNet;
+use shoal_model::ingress::ProxyRoute;
+use shoal_model::route_options::{ErrorPages, PageService, Stage};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// For how long a failed response waits for the head of its page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// These say what the client can do about the status, so they stay with it.
+const KEPT_HEADERS: [&str; 8] = [
+    "access-control-allow-credentials",
+    "access-control-allow-origin",
+    "allow",
+    "location",
+    "retry-after",
+    "set-cookie",
+    "strict-transport-security",
+    "www-authenticate",
+];
+
+/// All that the service of the pages learns of a request. It gets no credentials, and nothing that a login would set.
+const PASSED_HEADERS: [&str; 11] = [
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "host",
+    "user-agent",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-proto",
+    "x-real-ip",
+    "x-request-id",
+];
+
+/// The pages of one route.
+pub(crate) struct Pages {
+    rules: ErrorPages,
+    html: Option<Bytes>,
+    service: Option<Arc<Service>>,
+    allow: Vec<IpNet>,
+    /// The route answers with its page for a service that is scaled to zero, which is the better one.
+    shows_stopped_page: bool,
+}
+
+/// What is kept of a request, in case that it fails.
+pub(crate) struct PageRequest {
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    is_secure: bool,
+}
+
+impl Pages {
+    /// `service` is the one that the route asks for its pages.
+    pub(crate) fn new(route: &ProxyRoute, service: Option<Arc<Service>>) -> Option<Self> {
+        Some(Self {
+            rules: route.options.error_pages.clone()?,
+            html: route.error_page.clone().map(Bytes::from),
+            service,
+            allow: route.options.allow.clone(),
+            shows_stopped_page: route.stopped.as_ref().is_some_and(|page| !page.is_empty()),
+        })
+    }
+
+    /// `None` if the request gets no page in any case.
+    pub(crate) fn note<B>(&self, request: &Request<B>, client: Client) -> Option<Box<PageRequest>> {
+        let service = self.rules.service();
+        let is_stranger = service.is_some_and(|service| service.skips_strangers)
+            && !is_in(&self.allow, client.address);
+        if is_stranger || headers::media_type(request.headers()).starts_with("application/grpc") {
+            return None;
+        }
+        let mut passed = HeaderMap::new();
+        if service.is_some() {
+            copy(&PASSED_HEADERS, request.headers(), &mut passed);
+        }
+        Some(Box::new(PageRequest {
+            method: if request.method() == Method::HEAD { Method::HEAD } else { Method::GET },
+            uri: request.uri().clone(),
+            headers: passed,
+            is_secure: client.is_secure,
+        }))
+    }
+
+    /// Whether a response gets the page. `is_admitted` says that its request has passed the route's logins.
+    pub(crate) fn cover(&self, status: StatusCode, is_admitted: bool) -> bool {
+        // A client that is being limited must not keep the service of the pages busy instead.
+        let is_limited = status == StatusCode::TOO_MANY_REQUESTS;
+        let service = self.rules.service();
+        let needs_login =
+            service.is_some_and(|service| is_limited || service.stage == Stage::AfterLogin);
+        let is_stopped = self.shows_stopped_page && status == StatusCode::SERVICE_UNAVAILABLE;
+        self.rules.covers(status.as_u16()) && (is_admitted || !needs_login) && !is_stopped
+    }
+
+    /// The response with the page in place of its body.
+    pub(crate) async fn replace(
+        &self,
+        request: Box<PageRequest>,
+        failed: Response<Content>,
+        limits: &Limits,
+    ) -> Response<Content> {
+        let status = failed.status();
+        let page = match self.rules.service() {
+            Some(rules) => self.ask(rules, *request, status, limits).await,
+            None => self.html.as_ref().map(|html| reply::page(status, html)),
+        };
+        let Some(mut page) = page else { return failed };
+        let (head, content) = failed.into_parts();
+        copy(&KEPT_HEADERS, &head.headers, page.headers_mut());
+        if let Content::Relayed(body, lease) = content {
+            reply::drain(body, lease).await;
+        }
+        page
+    }
+
+    async fn ask(
+        &self,
+        rules: &PageService,
+        request: PageRequest,
+        original: StatusCode,
+        limits: &Limits,
+    ) -> Option<Response<Content>> {
+        let service = self.service.as_ref().filter(|service| !service.tasks().is_empty())?;
+        let rewrite = rules.rewrites.iter().find(|(range, _)| range.contains(original.as_u16()));
+        let status =
+            rewrite.map_or(Ok(original), |(_, status)| StatusCode::from_u16(*status)).ok()?;
+        let path = rules
+            .path
+            .replace("{status}", status.as_str())
+            .replace("{originalStatus}", original.as_str())
+            .replace("{url}", &request.escaped_url());
+        let mut question = Request::new(Upload::default());
+        *question.uri_mut() = path.parse().ok()?;
+        *question.method_mut() = request.method;
+        *question.headers_mut() = request.headers;
+        let exchange = Exchange {
+            target: Target { service: Arc::clone(service), port: rules.port },
+            present_target: &|| None,
+            is_http2: false,
+            tls: None,
+            origin: None,
+            sticky: None,
+            login: None,
+            limits,
+            tally: None,
+        };
+        let (answer, lease) = timeout(PAGE_TIMEOUT, exchange.run(question)).await.ok()?.ok()?;
+        let mut page = reply::relayed(answer, lease).ok()?;
+        *page.status_mut() = status;
+        Some(page)
+    }
+}
+
+impl PageRequest {
+    /// The whole URL, as the value of a query's parameter.
+    fn escaped_url(&self) -> String {
+        let scheme = if self.is_secure { "https" } else { "http" };
+        let host = self.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        let mut escaped = String::new();
+        for byte in format!("{scheme}://{}{}", host.unwrap_or_default(), self.uri).bytes() {
+            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+                escaped.push(char::from(byte));
+            } else {
+                escaped.extend(escape_byte(byte));
+            }
+        }
+        escaped
+    }
+}
+
+/// Copies those of the headers that `to` lacks, and all cookies.
+fn copy(names: &[&'static str], from: &HeaderMap, to: &mut HeaderMap) {
+    for &name in names {
+        if name == "set-cookie" || !to.contains_key(name) {
+            for value in from.get_all(name) {
+                to.append(name, value.clone());
+            }
+        }
+    }
+}

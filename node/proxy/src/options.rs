@@ -1,0 +1,137 @@
+//! Joins the options of a route that change its requests or its responses, each of which has a module of its own.
+//!
+//! An option that is off costs a request one comparison.
+
+use crate::compression::{Acceptance, Encoder};
+use crate::cors::CorsRules;
+use crate::error_page::{PageRequest, Pages};
+use crate::headers::Client;
+use crate::limits::Limits;
+use crate::rate_limit::Buckets;
+use crate::reply::Content;
+use crate::request_headers::RequestHeaders;
+use crate::service::Service;
+use crate::task_tls::TaskTls;
+use hyper::body::Body;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Request, Response};
+use shoal_model::ingress::ProxyRoute;
+use shoal_model::route::RouteKey;
+use shoal_model::route_options::{Compression, RateLimit, Stage};
+use std::sync::Arc;
+
+/// Those options of one route, in the form that requests use.
+#[derive(Default)]
+pub(crate) struct Options {
+    /// One of them can't be honoured, so nobody is admitted.
+    pub(crate) is_broken: bool,
+    pub(crate) request_headers: RequestHeaders,
+    pub(crate) task_tls: Option<TaskTls>,
+    cors: Option<CorsRules>,
+    rate_limits: Vec<RateLimit>,
+    compression: Option<Compression>,
+    pages: Option<Pages>,
+}
+
+/// What a request has said about its response.
+pub(crate) struct Wishes {
+    granted_origin: Option<HeaderValue>,
+    acceptance: Option<Acceptance>,
+    page: Option<Box<PageRequest>>,
+}
+
+impl Options {
+    /// `page_service` is the service that makes the route's pages for errors.
+    pub(crate) fn new(
+        key: &RouteKey,
+        route: &ProxyRoute,
+        page_service: Option<Arc<Service>>,
+    ) -> Self {
+        Self::compile(key, route, page_service)
+            .unwrap_or_else(|| Self { is_broken: true, ..Self::default() })
+    }
+
+    fn compile(
+        key: &RouteKey,
+        route: &ProxyRoute,
+        page_service: Option<Arc<Service>>,
+    ) -> Option<Self> {
+        let options = &route.options;
+        let request_headers = RequestHeaders::compile(&options.request_headers)?;
+        let host = request_headers.get(&header::HOST).and_then(|host| host.to_str().ok());
+        let host = host.unwrap_or(key.host.as_str());
+        let task_tls = if options.task_tls { Some(TaskTls::new(host)?) } else { None };
+        let cors = match &options.cors {
+            Some(cors) => Some(CorsRules::compile(cors)?),
+            None => None,
+        };
+        Some(Self {
+            is_broken: false,
+            request_headers,
+            task_tls,
+            cors,
+            rate_limits: options.rate_limits.clone(),
+            compression: options.compression.clone(),
+            pages: Pages::new(route, page_service),
+        })
+    }
+
+    pub(crate) fn wishes<B>(&self, request: &Request<B>, client: Client) -> Wishes {
+        Wishes {
+            granted_origin: self.cors.as_ref().and_then(|cors| cors.grant(request.headers())),
+            acceptance: self.compression.as_ref().map(|rules| Acceptance::of(rules, request)),
+            page: self.pages.as_ref().and_then(|pages| pages.note(request, client)),
+        }
+    }
+
+    /// The proxy's own answer at this stage: that to a preflight, or the refusal of a client that asks too often.
+    pub(crate) fn answer(
+        &self,
+        stage: Stage,
+        key: &RouteKey,
+        head: &Parts,
+        client: Client,
+        buckets: &Buckets,
+    ) -> Option<Response<Content>> {
+        // A preflight does not count, because a page can't see why one has failed.
+        self.cors.as_ref().and_then(|cors| cors.preflight(stage, head)).or_else(|| {
+            let mut due =
+                self.rate_limits.iter().enumerate().filter(|(_, limit)| limit.stage == stage);
+            due.find_map(|(place, limit)| {
+                buckets.refusal((key, place), limit, client.address, &head.headers)
+            })
+        })
+    }
+
+    /// The response, with the route's page if it has failed. `is_admitted` says that the request has passed the logins.
+    pub(crate) async fn with_page(
+        &self,
+        wishes: &mut Wishes,
+        response: Response<Content>,
+        is_admitted: bool,
+        limits: &Limits,
+    ) -> Response<Content> {
+        let pages = self.pages.as_ref().filter(|pages| pages.cover(response.status(), is_admitted));
+        match pages.zip(wishes.page.take()) {
+            // Boxed, so that other requests have a small future.
+            Some((pages, request)) => Box::pin(pages.replace(request, response, limits)).await,
+            None => response,
+        }
+    }
+
+    /// The last changes of a response's head. Returns the encoder for its body.
+    pub(crate) fn finish(
+        &self,
+        wishes: Wishes,
+        response: &mut Response<Content>,
+    ) -> Option<Box<Encoder>> {
+        if let Some(cors) = &self.cors {
+            cors.mark(wishes.granted_origin, response.headers_mut());
+        }
+        let (rules, acceptance) = self.compression.as_ref().zip(wishes.acceptance)?;
+        let Content::Relayed(body, _) = response.body() else { return None };
+        let length = body.size_hint().exact();
+        acceptance.begin(rules, response, length)
+    }
+}

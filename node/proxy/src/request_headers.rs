@@ -1,0 +1,38 @@
+//! The headers that a route sets in its requests, or removes from them. Pure.
+
+use crate::headers::remove_aliases;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use shoal_model::route_options::{RequestHeader, Stage, is_framing_header};
+
+/// An empty value removes the header.
+#[derive(Default)]
+pub(crate) struct RequestHeaders(Vec<(Stage, HeaderName, HeaderValue)>);
+
+impl RequestHeaders {
+    /// `None` if one of them can't be set.
+    pub(crate) fn compile(all: &[RequestHeader]) -> Option<Self> {
+        let compile = |given: &RequestHeader| {
+            let name = given.name.parse::<HeaderName>().ok()?;
+            let value = given.value.parse::<HeaderValue>().ok()?;
+            let is_needed = name == header::HOST && value.is_empty();
+            (!is_needed && !is_framing_header(&given.name)).then_some((given.stage, name, value))
+        };
+        all.iter().map(compile).collect::<Option<_>>().map(Self)
+    }
+
+    /// The task believes these headers, so the client's own go in every spelling.
+    pub(crate) fn set(&self, stage: Stage, headers: &mut HeaderMap) {
+        let chosen = || self.0.iter().filter(|(own, ..)| *own == stage);
+        for (_, name, _) in chosen() {
+            remove_aliases(headers, std::slice::from_ref(name));
+        }
+        for (_, name, value) in chosen().filter(|(.., value)| !value.is_empty()) {
+            headers.insert(name, value.clone());
+        }
+    }
+
+    /// What the route sets this header to.
+    pub(crate) fn get(&self, name: &HeaderName) -> Option<&HeaderValue> {
+        self.0.iter().rfind(|(_, own, _)| own == name).map(|(.., value)| value)
+    }
+}
