@@ -35,6 +35,11 @@ fn root_routes_are_declared_in_each_way_and_refused_with_the_way_out() {
 }
 
 #[test]
+fn root_a_route_sets_headers_compresses_limits_and_shows_pages_for_errors() {
+    with_cluster(1, 1, async |test| tell(test, "route_options", &[]).await);
+}
+
+#[test]
 fn root_traefiks_labels_open_only_what_is_known_to_be_safe() {
     with_cluster(1, 0, async |test| tell(test, "traefik", &[]).await);
 }

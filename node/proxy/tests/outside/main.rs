@@ -13,6 +13,7 @@ mod logins;
 mod options;
 mod process;
 mod readiness;
+mod route_options;
 mod site;
 mod slow;
 mod smuggling;

@@ -3,6 +3,8 @@
 //! Traefik reads generated services from a stand-in for Docker's API, and the proxy gets the routes of the same labels.
 //! Both are then sent the same requests. `SEED` and `ROUNDS` choose other labels.
 
+mod options;
+
 use crate::process::{self, Process};
 use crate::site::{Site, Tasks, tcp};
 use crate::traefik_labels::{self, Case, Generator};
@@ -279,7 +281,7 @@ impl Traefik {
              --entrypoints.websecure.http.tls=true --entrypoints.lan.address=127.0.0.1:{lan} \
              --entrypoints.vpn.address=127.0.0.1:{vpn} --providers.file.filename={}/dynamic.yml \
              --providers.swarm.endpoint=tcp://127.0.0.1:{} --providers.swarm.refreshseconds=200ms \
-             --providers.swarm.exposedbydefault=false \
+             --providers.swarm.exposedbydefault=false --serverstransport.insecureskipverify=true \
              --providers.swarm.constraints=!Label(`traefik.constraint-label`,`inner`)",
             dir.display(),
             api.port

@@ -41,6 +41,14 @@ fn run(input: &[u8]) {
                 is_reviewed || key.only == Default::default(),
                 "an old proxy can't match `{key}`"
             );
+            let options = &made.spec.options;
+            let is_old = options.request_headers.is_empty()
+                && options.rate_limits.is_empty()
+                && options.cors.is_none()
+                && options.compression.is_none()
+                && options.error_pages.is_none()
+                && !options.task_tls;
+            assert!(is_reviewed || is_old, "an old proxy can't serve `{key}`");
         }
     }
 }
