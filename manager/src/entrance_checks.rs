@@ -13,7 +13,7 @@ use crate::runner::{self, Jobs, Reconciler};
 use crate::store::{Change, State};
 use futures_util::FutureExt as _;
 use shoal_model::command::ObjectKey;
-use shoal_model::entrance::Fault;
+use shoal_model::entrance::{Entrance, Fault, Member};
 use shoal_model::ingress_check::{CheckProxy, ConnectToIngress, ProxyCheck};
 use shoal_model::route::RouteTls;
 use shoal_model::{Node, NodeId, NodeState, Timestamp};
@@ -23,6 +23,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
+use tracing::info;
 
 /// The time between two checks of a node.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -123,6 +124,7 @@ impl Reconciler for Checks {
         let evidence = self.evidence(state, &alive, now.wall);
         let mut next = entrance::current(state);
         entrance::settle(state, &mut next, &evidence, now.wall);
+        log_changes(state, &next);
         // Recoveries and departures end by time.
         let has_timers = !watched.is_empty() || !next.departures.is_empty();
         let actions = Vec::from_iter(entrance::write(state, next));
@@ -235,6 +237,16 @@ impl Known {
             is_blocked: None,
             is_balanced: answer.is_some_and(|answer| answer.check.is_balanced),
             started_at: answer.map(started_at),
+        }
+    }
+}
+
+fn log_changes(state: &State, next: &Entrance) {
+    for (node_id, Member { standing, fault, .. }) in &next.members {
+        let old = state.entrance().and_then(|stored| stored.members.get(node_id));
+        let from = old.map(|old| old.standing);
+        if from != Some(*standing) {
+            info!(%node_id, ?from, to = ?standing, ?fault, "the standing of an ingress node changed");
         }
     }
 }
