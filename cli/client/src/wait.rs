@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::watch::{WATCH, WatchQuery};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 /// The least time between two looks, so that a burst of changes counts as one.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -112,6 +112,12 @@ pub(crate) async fn retry_for<T>(
         outcome => outcome.map(Look::Done),
     };
     wait_until(Changes::every(RETRY_PERIOD), attempt).await
+}
+
+/// Fails if `work` takes longer than `limit`.
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Err(CliError::Refused(format!("no answer within {} s", limit.as_secs())));
+    timeout(limit, work).await.unwrap_or_else(late)
 }
 
 /// Adds to the error of a command that has lost its daemon for good that the change goes on without it. `command` shows

@@ -21,6 +21,7 @@ soon is '200 200 200' visits
 
 balancer() {
   # Nothing is set up, and a check from the node itself shows no load balancer.
+  # shellcheck disable=SC2329 # Another function runs it by its name.
   own_check() { nsenter --net="$NETNS/$1" curl -s --noproxy '*' -m 10 "http://127.0.0.1$READY"; }
   shoal node drain manager2
   soon is 'out of service' own_check manager2

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::wait::{Changes, Look, retry, wait_until};
+use crate::wait::{Changes, Look, retry, wait_until, within};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::ingress::{
     INGRESS, IngressNode, IngressStanding, LEAVE, LeaveRequest, LeaveState, Leaving,
@@ -11,6 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
+
+/// The longest time for one request. An ssh connection may hang for ever.
+const ANSWER_MAX: Duration = Duration::from_secs(40);
 
 /// How long a node that should be back may show as failed or leaving.
 const RETURN_MAX: Duration = Duration::from_secs(60);
@@ -46,7 +49,7 @@ pub(crate) async fn follow_return(
     let end = Instant::now() + RETURN_MAX;
     let mut has_said = false;
     wait_until(Changes::every(POLL_PERIOD), async || {
-        let node = retry(client, async || find(client, node_id).await).await?;
+        let node = retry(client, async || within(ANSWER_MAX, find(client, node_id)).await).await?;
         let Some(node) = node.filter(|node| !node.settled) else { return Ok(Look::Done(())) };
         let is_away = matches!(node.standing, IngressStanding::Failed | IngressStanding::Leaving);
         if is_away && Instant::now() >= end {
@@ -84,7 +87,7 @@ async fn follow(
     let mut said = String::new();
     let mut is_first_look = true;
     wait_until(Changes::every(POLL_PERIOD), async || {
-        let leaving = retry(client, async || ask().await).await?;
+        let leaving = retry(client, async || within(ANSWER_MAX, ask()).await).await?;
         let Leaving { state, awaited, seconds_left } = leaving.unwrap_or_default();
         let awaited = awaited.unwrap_or_default();
         match state {

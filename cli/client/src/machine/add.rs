@@ -3,7 +3,7 @@
 use super::binary::Binaries;
 use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
 use super::health::absence;
-use super::progress::{describe, failure, say, wait_for, within};
+use super::progress::{describe, failure, say, wait_for};
 use super::remote::{INACTIVE, Machine};
 use crate::args::GlobalFlags;
 use crate::args::cluster::Role;
@@ -11,6 +11,7 @@ use crate::args::machine::AddArgs;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::volume_programs::Needs;
+use crate::wait::within;
 use crate::wait::{Changes, Look, wait_until};
 use futures_util::{StreamExt as _, stream};
 use shoal_model::node::FULL_MESH_LABEL;

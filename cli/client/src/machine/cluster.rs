@@ -1,6 +1,6 @@
 //! The cluster that the user's context names, and the way from its nodes to their machines.
 
-use super::progress::{LOOK_MAX, failure, say, within};
+use super::progress::{LOOK_MAX, failure, say};
 use super::remote::{LOCKED, Machine};
 use super::ssh::Ssh;
 use crate::args::GlobalFlags;
@@ -10,7 +10,7 @@ use crate::commands::node::change;
 use crate::commands::swarm::membership;
 use crate::destination::Destination;
 use crate::error::{CliError, Result};
-use crate::wait;
+use crate::wait::{self, within};
 use shoal_model::NodeId;
 use shoal_model::error::printable;
 use shoal_wire::docker::node::{Node, NodeSpec, Reachability};

@@ -2,7 +2,7 @@
 
 use super::binary::Binaries;
 use super::cluster::Cluster;
-use super::progress::{failure, within};
+use super::progress::failure;
 use super::remote::{INACTIVE, Machine};
 use crate::args::machine::MachineInitArgs;
 use crate::commands::{authority, context as contexts, print, swarm};
@@ -10,6 +10,7 @@ use crate::connection::context::{self, Context};
 use crate::connection::dial::Endpoint;
 use crate::destination::Destination;
 use crate::error::{CliError, Result};
+use crate::wait::within;
 use shoal_wire::docker::swarm::InitRequest;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Reports of progress and failure, and waiting for a condition.
 
 use crate::error::{CliError, Result};
-use crate::wait::{Changes, Look, wait_until};
+use crate::wait::{Changes, Look, wait_until, within};
 use shoal_model::error::printable;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 const LINE_CHARS_MAX: usize = 600;
 const LINES_MAX: usize = 30;
@@ -38,11 +38,6 @@ pub(super) fn describe(error: &CliError) -> String {
 fn cleaned(text: &str) -> String {
     let lines = text.lines().map(|line| printable(line, LINE_CHARS_MAX));
     lines.filter(|line| !line.is_empty()).take(LINES_MAX).collect::<Vec<_>>().join("\n  ")
-}
-
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Err(CliError::Refused(format!("no answer within {} s", limit.as_secs())));
-    timeout(limit, work).await.unwrap_or_else(late)
 }
 
 /// Repeats `look` until it succeeds. After `limit`, the error has `what` and the last reason.

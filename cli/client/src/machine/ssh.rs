@@ -1,9 +1,9 @@
 //! One login to a machine, which all commands and requests share.
 
-use super::progress::within;
 use crate::connection::dial::Dialer;
 use crate::destination::Destination;
 use crate::error::{CliError, Result};
+use crate::wait::within;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 use std::time::Duration;
