@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The time between two surveys, and the same while a trial is urgent.
 const PERIOD: Duration = Duration::from_secs(1);
 const URGENT_PERIOD: Duration = Duration::from_millis(200);
-/// The time between two surveys with probes, unless a trial is urgent.
+/// The time between two surveys with probes of a route. A trial has its own pace.
 const PROBE_PERIOD: Duration = Duration::from_secs(2);
 /// A new leader needs this long to find again all that its predecessor had found.
 const WARM_UP: Duration = Duration::from_secs(25);
@@ -150,9 +150,9 @@ impl JudgeLoop {
             survey.routes.insert(key.clone(), are_probes_due && watch.wants_probes(now));
         }
         let mut traffic = None;
-        for (id, trial) in &self.trials {
+        for (id, trial) in &mut self.trials {
             let mut comparison = trial.comparison();
-            if trial.wants_probes() && (are_probes_due || trial.is_urgent(now)) {
+            if trial.orders_probes(now) {
                 let counted = &traffic.get_or_insert_with(|| self.netfeeds.traffic()).routes;
                 let routes = state.routes_of(*id).filter(|route| route.spec.leads_to_tasks());
                 let keys = routes.map(|route| &route.spec.key);

@@ -135,6 +135,12 @@ fn a_good_update_waits_only_until_it_is_known_to_be_good() {
 }
 
 #[test]
+fn a_suspicion_that_probes_cannot_settle_costs_about_one_probe_a_second() {
+    let site = Site { new: ALL_BUT_FRONT_PAGE, loads: &[SCANNER], nodes: 3, ..UPDATE };
+    runs(site, 20).for_each(|run| assert!(run.probes <= 3 * (16 + 24), "{run:?}"));
+}
+
+#[test]
 fn equal_versions_and_faults_of_both_fail_no_release() {
     let half: Program = |_, _| Some(0.5);
     let dies: Program = |_, second| Some(if second < 3 { 0.02 } else { 1.0 });
@@ -307,10 +313,11 @@ fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
         Run { went_on: NEVER, last_went_on: now, failed: NEVER, proven: NEVER, probes: 0 };
     while now < limit && run.failed.min(run.proven) == NEVER {
         let step = Duration::from_millis(if trial.is_urgent(now) { 200 } else { 1_000 });
+        let is_probed = trial.orders_probes(now);
         for node in 0..site.nodes {
             let tallies = match site.lie {
                 Some(lie) if node + 1 == site.nodes => lie.clone(),
-                _ => count(site, node, trial.wants_probes(), (now, step), &mut dice),
+                _ => count(site, node, is_probed, (now, step), &mut dice),
             };
             let is_visited = !site.loads.is_empty() || site.lie.is_some();
             let answer = Compared { serial: trial.comparison().serial, is_visited, tallies };

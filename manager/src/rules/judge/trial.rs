@@ -39,6 +39,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const LONG_WAIT_MAX: Duration = Duration::from_secs(50);
 /// Within this time both versions get a probe, even if those of one run into their timeout.
 const PROBED_WITHIN: Duration = Duration::from_secs(15);
+/// While a trial is urgent, each survey orders probes until each node has sent each version so many. That decides a clear case.
+const QUICK_PROBES_PER_NODE: u64 = 16;
+/// The time between two surveys with probes otherwise. Each is a request that the programs have to work for, also the old one.
+const PROBE_PERIOD: Duration = Duration::from_secs(4);
 
 /// What one leader knows about one release. All times are by the loop's steady clock.
 #[derive(Debug)]
@@ -63,7 +67,9 @@ pub(crate) struct Trial {
     failure: Option<Score>,
     /// The numbers when an update went on against them.
     unconfirmed: Option<Score>,
+    /// The last assessment lacked probes.
     wants_probes: bool,
+    next_probes: Duration,
 }
 
 impl Trial {
@@ -84,6 +90,7 @@ impl Trial {
             failure: None,
             unconfirmed: None,
             wants_probes: false,
+            next_probes: Duration::ZERO,
         }
     }
 
@@ -192,9 +199,16 @@ impl Trial {
         self.total.score()
     }
 
-    /// Whether the last assessment lacked probes.
-    pub(crate) const fn wants_probes(&self) -> bool {
-        self.wants_probes
+    /// Whether the survey that is sent `now` is to order probes.
+    pub(crate) fn orders_probes(&mut self, now: Duration) -> bool {
+        let sent = Evidence::joined(self.recent.last(WINDOW, now)).score().probes.new.sent;
+        let quick_max = QUICK_PROBES_PER_NODE * self.visited.len().max(1) as u64;
+        let is_quick = self.is_urgent(now) && sent < quick_max;
+        let is_due = self.wants_probes && (is_quick || now >= self.next_probes);
+        if is_due {
+            self.next_probes = now + PROBE_PERIOD;
+        }
+        is_due
     }
 
     /// Whether an update waits for the next answers, or visitors may be suffering until they come.
