@@ -82,7 +82,7 @@ impl Exchange<'_> {
             let mut error = match sent {
                 Some(Ok(response)) => {
                     lease.task.count(response.status().is_server_error());
-                    attempt.end(response.status().is_server_error());
+                    lease.task.judge(attempt, response.status());
                     lease.task.vitals.answered(self.target.port);
                     // A download can't be repeated, and must outlast a short loss of packets.
                     let length = response.body().size_hint().exact();

@@ -46,8 +46,10 @@ pub(crate) async fn send_all(route: &Route, targets: Vec<(Arc<Task>, Arc<Meter>)
             continue;
         }
         let attempt = meter.begin(Origin::Probe);
-        let answer = timeout(ANSWER_TIMEOUT, send(route, &task, request)).await;
-        attempt.end(!matches!(answer, Ok(Ok(status)) if !status.is_server_error()));
+        match timeout(ANSWER_TIMEOUT, send(route, &task, request)).await {
+            Ok(Ok(status)) => task.judge(attempt, status),
+            Ok(Err(_)) | Err(_) => attempt.end(true),
+        }
     }
 }
 

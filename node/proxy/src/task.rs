@@ -1,8 +1,9 @@
 //! One backend: its requests, its idle connections, and whether it can be reached.
 
 use crate::link::{Cutter, Kind, Link};
-use crate::meter::MeterSlot;
+use crate::meter::{Attempt, MeterSlot};
 use crate::vitals::Vitals;
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use shoal_model::ingress::{Backend, MovedPort, TaskCounters};
 use shoal_model::{NodeId, TaskId};
@@ -18,6 +19,8 @@ const IDLE: Duration = Duration::from_secs(4);
 /// gunicorn closes one after 2 s, and a request that can't be repeated must not cross that on the way.
 const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
+/// So many open requests don't cost a task its turn while two versions serve. They are enough to show that one hangs.
+const ALLOWANCE_IN_UPDATE: u64 = 16;
 
 pub(crate) struct Task {
     pub(crate) id: TaskId,
@@ -35,6 +38,8 @@ pub(crate) struct Task {
     awaited: AtomicU64,
     requests: AtomicU64,
     errors: AtomicU64,
+    /// It has answered a visitor or a probe, so its program has loaded.
+    has_answered: AtomicBool,
     is_removed: AtomicBool,
     pool: Mutex<Pool>,
     /// All connections that carry or have carried requests, and some that have ended.
@@ -68,6 +73,7 @@ impl Task {
             awaited: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             errors: AtomicU64::new(0),
+            has_answered: AtomicBool::new(false),
             is_removed: AtomicBool::new(false),
             pool: Mutex::default(),
             connections: Mutex::default(),
@@ -100,6 +106,21 @@ impl Task {
 
     pub(crate) fn active(&self) -> u64 {
         self.active.load(SeqCst)
+    }
+
+    /// How busy the task counts as while two versions serve.
+    ///
+    /// A version whose requests hang looks busy. If it got no more for that, it could never be judged. But one that has not
+    /// answered at all may still be loading, and probes judge it.
+    pub(crate) fn load_in_update(&self) -> u64 {
+        let allowance = if self.has_answered.load(Relaxed) { ALLOWANCE_IN_UPDATE } else { 0 };
+        self.active().saturating_sub(allowance)
+    }
+
+    /// Counts the answer to a visitor or a probe for the task's version.
+    pub(crate) fn judge(&self, attempt: Attempt, status: StatusCode) {
+        self.has_answered.store(true, Relaxed);
+        attempt.end(status.is_server_error());
     }
 
     pub(crate) fn count(&self, is_error: bool) {

@@ -5,10 +5,12 @@
 //!
 //! * `release` says which services are judged, and has the verdicts.
 //! * `trial` compares the two versions of one release. `watch` finds a route that fails a large share of its requests.
+//! * `stall` finds a new version that answers only some of its requests.
 //! * `evidence` holds the numbers, and `statistics` says when they differ.
 
 mod evidence;
 mod release;
+mod stall;
 mod statistics;
 #[cfg(test)]
 mod tests;

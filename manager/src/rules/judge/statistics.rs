@@ -5,6 +5,9 @@ use shoal_model::survey::{Counts, Versions};
 /// Fewer failures than these never take a release back.
 const FAILURES_MIN: u64 = 8;
 
+/// One request without an answer may be that of a client that has left at once.
+const UNANSWERED_MIN: u64 = 2;
+
 /// The G statistic that chance reaches about once in 250,000 comparisons. A release is looked at many times.
 const CERTAIN: f64 = 20.0;
 
@@ -45,6 +48,21 @@ pub(super) fn is_clearly_worse(counts: Versions<Counts>, is_canary: bool) -> boo
 pub(super) fn fails_most_unlike_old(counts: Versions<Counts>) -> bool {
     let share = failed_share(counts.new);
     share > 0.5 && share > 2.0 * failed_share(at_worst(counts.old))
+}
+
+/// Whether the new version leaves a large share of its requests without any answer, unlike the old one.
+pub(super) fn leaves_unanswered(counts: Versions<Counts>) -> bool {
+    let Versions { old, new } = counts;
+    let share = unanswered_share(new);
+    new.total() - new.ended() >= UNANSWERED_MIN
+        && share >= LARGE_SHARE
+        && old.served > 0
+        && share > 2.0 * failed_share(at_worst(old))
+}
+
+/// The share of the requests that are still open, or whose clients have left, from 0 to 1.
+pub(super) fn unanswered_share(counts: Counts) -> f64 {
+    (counts.total() - counts.ended()) as f64 / counts.total().max(1) as f64
 }
 
 /// Whether the new version may be worse. That is a reason to look closer, and not to promote it.

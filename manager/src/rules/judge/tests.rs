@@ -124,6 +124,28 @@ fn a_version_that_hangs_fails_but_one_that_listens_before_it_has_loaded_is_waite
 }
 
 #[test]
+fn a_version_that_hangs_on_all_but_its_front_page_fails_unless_it_recovers() {
+    let pages_hang: Program = |path, _| (path == FRONT_PAGE).then_some(0.0);
+    let loads = [Load { per_second: 4.0, ..CROWD }];
+    for run in runs(Site { new: pages_hang, loads: &loads, percent: 25, nodes: 3, ..UPDATE }, 50) {
+        assert!(run.failed < NEVER && run.last_went_on < Duration::from_secs(12), "{run:?}");
+    }
+    let pages_load: Program = |path, second| (path < 4 || second >= 20).then_some(0.0);
+    let one_path_hangs: Program = |path, _| (path != 1).then_some(0.0);
+    let popular_path = [CROWD, Load { client: None, ..HAMMER }];
+    for site in [
+        Site { new: pages_load, ..UPDATE },
+        Site { new: pages_hang, old: pages_hang, ..UPDATE },
+        Site { new: one_path_hangs, loads: &popular_path, ..UPDATE },
+        Site { new: pages_hang, loads: &[SCANNER], ..UPDATE },
+    ] {
+        for run in runs(site, 55) {
+            assert!(run.failed == NEVER && run.last_went_on.as_secs() == 55, "{run:?}");
+        }
+    }
+}
+
+#[test]
 fn a_good_update_waits_only_until_it_is_known_to_be_good() {
     let slow = [Load { per_second: 0.5, ..CURL }];
     for (loads, millis) in [(&[][..], 200), (&[CROWD], 1_800), (&slow, 2_000)] {

@@ -8,6 +8,7 @@ use super::evidence::{
     Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
 };
 use super::release::{Lineup, Release, Rules, Verdict};
+use super::stall::Stall;
 use super::statistics::{
     LARGE_SHARE, at_worst, failed_share, fails_most_unlike_old, is_clearly_worse, seems_worse,
 };
@@ -33,9 +34,9 @@ const FAILURES_IN_PART_MIN: u64 = 3;
 const URGENT_FOR: Duration = Duration::from_secs(10);
 /// A new version that has answered none of its requests for this long is probed, and keeps an update waiting.
 const SILENCE_NOTICED: Duration = Duration::from_secs(2);
-/// After this long it has failed. Some servers listen at once, and take that long to load their program.
+/// After this long it has failed, and so has one that [stalls](Stall). Some servers listen at once, and take that long to load their program.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same as [`WAIT_MAX`], while the new version is silent, or only more requests are missing to fail it.
+/// The same as [`WAIT_MAX`], while the new version is silent or stalls, or only more requests are missing to fail it.
 const LONG_WAIT_MAX: Duration = Duration::from_secs(50);
 /// Within this time both versions get a probe, even if those of one run into their timeout.
 const PROBED_WITHIN: Duration = Duration::from_secs(15);
@@ -57,6 +58,7 @@ pub(crate) struct Trial {
     suspected_since: Option<Duration>,
     /// Since when the new version has been sent requests, and has answered none.
     silent_since: Option<Duration>,
+    stall: Stall,
     total: Evidence,
     /// The last seconds of the present lineup.
     recent: Window<Evidence>,
@@ -83,6 +85,7 @@ impl Trial {
             compared_since: None,
             suspected_since: None,
             silent_since: None,
+            stall: Stall::default(),
             total: Evidence::default(),
             recent: Window::default(),
             inquiry: Evidence::default(),
@@ -114,6 +117,7 @@ impl Trial {
         self.recent = Window::default();
         self.inquiry = Evidence::default();
         self.silent_since = None;
+        self.stall = Stall::default();
         self.suspected_since = None;
         true
     }
@@ -137,6 +141,7 @@ impl Trial {
         } else if visitors.plus(probes).sent > 0 {
             self.silent_since.get_or_insert(now);
         }
+        self.stall.add(node_id, &answer.tallies);
         self.total.add(node_id, &answer.tallies);
         self.recent.add(now, |slice| slice.add(node_id, &answer.tallies));
         if self.suspected_since.is_some() {
@@ -169,13 +174,12 @@ impl Trial {
             && [&recent, &self.total].iter().any(|part| self.is_suspect(part, has_second_node));
         self.suspected_since = is_suspected.then(|| self.suspected_since.unwrap_or(now));
         self.wants_probes |= is_suspected || self.silent_for(now) >= SILENCE_NOTICED;
+        self.stall.assess(&self.recent, nodes, now);
         let has_failed = is_suspected && self.has_failed(&recent, has_second_node, now);
         if self.failure.is_none() && has_failed {
             self.failure = Some(self.score());
         } else if self.failure.is_none() && self.hangs(nodes, now) {
-            let mut score = self.score();
-            score.visitors.new = at_worst(score.visitors.new);
-            self.failure = Some(score);
+            self.failure = Some(self.score_with_unanswered());
         }
         if let Some(score) = self.failure {
             return Verdict::Failed(score);
@@ -215,6 +219,13 @@ impl Trial {
     pub(crate) fn is_urgent(&self, now: Duration) -> bool {
         let is_young = self.lineup.has_both() && self.compared_for(now) < WAIT_MAX;
         (!self.release.is_canary && is_young) || self.is_newly_suspected(now)
+    }
+
+    /// The numbers if the requests that the new version has not answered count as failed.
+    fn score_with_unanswered(&self) -> Score {
+        let mut score = self.score();
+        score.visitors.new = at_worst(score.visitors.new);
+        score
     }
 
     fn is_newly_suspected(&self, now: Duration) -> bool {
@@ -257,8 +268,13 @@ impl Trial {
             && self.inquiry.probe_views(has_second_node).into_iter().all(is_worse)
     }
 
-    /// Whether the new version has long answered nobody, not even the probes of two nodes, while the old one serves.
+    /// Whether the new version has long left most visitors without an answer, or all of them and the probes of two nodes,
+    /// while the old one serves.
     fn hangs(&self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
+        if self.stall.lasted(now) >= Some(SILENCE_MAX) && self.stall.is_widespread(nodes.len() > 1)
+        {
+            return true;
+        }
         if self.silent_for(now) < SILENCE_MAX {
             return false;
         }
@@ -284,10 +300,12 @@ impl Trial {
         let is_failing =
             self.total.visitor_views(nodes.len() > 1).into_iter().all(fails_most_unlike_old);
         let is_silent = self.silent_for(now) >= SILENCE_NOTICED;
-        if (is_failing || is_silent) && self.compared_for(now) < LONG_WAIT_MAX {
+        let stalls = self.stall.lasted(now).is_some();
+        if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
             return Verdict::Pending;
         }
         if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
+            let score = if stalls { self.score_with_unanswered() } else { score };
             if is_clearly_worse(score.visitors, false) {
                 self.unconfirmed.get_or_insert(score);
             }
