@@ -4,7 +4,7 @@ use crate::limits::Limits;
 use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
 use crate::locality::Outcome;
 use crate::login::{self, Binding, Login};
-use crate::meter::Origin;
+use crate::meter::{Attempt, Origin};
 use crate::service::Target;
 use crate::tally::Tally;
 use crate::task::{Lease, Task};
@@ -81,14 +81,13 @@ impl Exchange<'_> {
             self.target.service.note(outcome(&lease.task, sent_at, sent.as_ref()));
             let mut error = match sent {
                 Some(Ok(response)) => {
-                    lease.task.count(response.status().is_server_error());
-                    lease.task.judge(attempt, response.status());
-                    lease.task.vitals.answered(self.target.port);
-                    // A download can't be repeated, and must outlast a short loss of packets.
-                    let length = response.body().size_hint().exact();
-                    if length.is_none_or(|length| length > BUFFER_BYTES as u64)
-                        || response.status().is_informational()
-                    {
+                    let is_passed_over = self.note_answer(&lease.task, attempt, response.status());
+                    if let Some(again) = spare.filter(|_| is_passed_over) {
+                        tried.push(Arc::clone(&lease.task));
+                        request = again;
+                        continue;
+                    }
+                    if is_download(&response) {
                         link.set_ack_timeout(None);
                     }
                     lease.link = Some(link);
@@ -118,6 +117,20 @@ impl Exchange<'_> {
             }
             request = spare.filter(|_| !error.error().is_parse()).ok_or(StatusCode::BAD_GATEWAY)?;
         }
+    }
+
+    /// Counts an answer, and keeps requests away for a moment from a task that is still starting. Returns whether that is so,
+    /// and another task can answer instead.
+    fn note_answer(&self, task: &Task, attempt: Attempt, status: StatusCode) -> bool {
+        let port = self.target.port;
+        task.count(status.is_server_error());
+        task.judge(attempt, status);
+        task.vitals.answered(port);
+        if !task.is_starting(status) {
+            return false;
+        }
+        task.avoid(port, AVOID_REFUSING);
+        self.target.service.tasks().iter().any(|other| !other.is_avoided(port))
     }
 
     /// Finds a connection to a task, and says whether it has been used before. Waits while there is none.
@@ -214,6 +227,12 @@ fn outcome(task: &Task, sent_at: Instant, sent: Option<&Sent>) -> Outcome {
     let has_failed = status
         .is_none_or(|status| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS);
     Outcome { is_local: task.is_local, time: sent_at.elapsed(), has_failed }
+}
+
+/// A download can't be repeated, and must outlast a short loss of packets.
+fn is_download(response: &Response<Incoming>) -> bool {
+    let length = response.body().size_hint().exact();
+    length.is_none_or(|length| length > BUFFER_BYTES as u64) || response.status().is_informational()
 }
 
 fn copy(request: &Request<Upload>) -> Request<Upload> {

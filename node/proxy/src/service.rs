@@ -4,7 +4,7 @@ use crate::locality::{Locality, Outcome};
 use crate::meter::KnownPaths;
 use crate::task::{Lease, Task};
 use parking_lot::Mutex;
-use shoal_model::ingress::Backends;
+use shoal_model::ingress::{Backend, Backends};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -73,10 +73,18 @@ impl Service {
         if self.members.borrow().source.canary_percent == 0 && backends.canary_percent > 0 {
             old.values().for_each(|task| task.reset_counters());
         }
+        let oldest_version = old.values().map(|task| task.version).min();
+        let create = |backend: &Backend| {
+            let task = Task::new(backend);
+            if oldest_version.is_some_and(|oldest| oldest < backend.version) {
+                task.released_at.get_or_init(tokio::time::Instant::now);
+            }
+            task
+        };
         let mut groups = [Vec::new(), Vec::new()];
         for backend in &backends.tasks {
             let task = old.remove(&(backend.task_id, backend.addr));
-            let task = task.unwrap_or_else(|| Task::new(backend));
+            let task = task.unwrap_or_else(|| create(backend));
             *task.moved_port.lock() = backend.moved_port;
             groups[usize::from(backend.is_canary)].push(task);
         }
@@ -152,7 +160,6 @@ impl Service {
 mod tests {
     use super::*;
     use shoal_model::TaskId;
-    use shoal_model::ingress::Backend;
 
     /// Task 2 is the canary, and task 3 runs on this node.
     fn backends(ids: &[u128]) -> Backends {

@@ -9,8 +9,8 @@ use shoal_model::ingress::{Backend, MovedPort, TaskCounters};
 use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,6 +21,9 @@ const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
 /// So many open requests don't cost a task its turn while two versions serve. They are enough to show that one hangs.
 const ALLOWANCE_IN_UPDATE: u64 = 16;
+/// For so long a task of a new version may say that it is still starting. The leader takes a version back that goes on saying
+/// so, and has decided that by then.
+const STARTING_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) struct Task {
     pub(crate) id: TaskId,
@@ -40,6 +43,8 @@ pub(crate) struct Task {
     errors: AtomicU64,
     /// It has answered a visitor or a probe, so its program has loaded.
     has_answered: AtomicBool,
+    /// When it joined tasks of an older version, if it did.
+    pub(crate) released_at: OnceLock<Instant>,
     is_removed: AtomicBool,
     pool: Mutex<Pool>,
     /// All connections that carry or have carried requests, and some that have ended.
@@ -74,6 +79,7 @@ impl Task {
             requests: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             has_answered: AtomicBool::new(false),
+            released_at: OnceLock::new(),
             is_removed: AtomicBool::new(false),
             pool: Mutex::default(),
             connections: Mutex::default(),
@@ -117,10 +123,19 @@ impl Task {
         self.active().saturating_sub(allowance)
     }
 
-    /// Counts the answer to a visitor or a probe for the task's version.
+    /// Whether this answer means that a task of a new version is still starting. A web server in front of a program listens
+    /// at once, and answers so until that program is up.
+    pub(crate) fn is_starting(&self, status: StatusCode) -> bool {
+        matches!(status, StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE)
+            && self.released_at.get().is_some_and(|at| at.elapsed() < STARTING_MAX)
+    }
+
+    /// Counts the answer to a visitor or a probe for the task's version. That of a task which is starting counts as none.
     pub(crate) fn judge(&self, attempt: Attempt, status: StatusCode) {
-        self.has_answered.store(true, Relaxed);
-        attempt.end(status.is_server_error());
+        if !self.is_starting(status) {
+            self.has_answered.store(true, Relaxed);
+            attempt.end(status.is_server_error());
+        }
     }
 
     pub(crate) fn count(&self, is_error: bool) {

@@ -135,3 +135,25 @@ fn an_authority_that_answers_with_a_body_keeps_its_connection() {
     client.send(get("/"));
     assert!(guard.head().is_some(), "the proxy has closed the connection");
 }
+
+#[test]
+fn a_request_that_a_starting_version_turns_away_goes_to_the_old_one() {
+    let tasks = Tasks::start(|head, wire| {
+        if head.get("task")? == "1" {
+            return echo(head, wire);
+        }
+        wire.answer(503, "", "loading");
+        Some(())
+    });
+    let mut site = Site::new(tasks.port);
+    let mut both = backends(tasks.port, &[1, 2]);
+    both.tasks[1].version = 2;
+    site.change(|state| drop(state.services.insert(service(tasks.port), both)));
+    assert!((0..10).all(|_| site.ask(get("/")).status() == 200));
+    assert!(tasks.heads().iter().any(|head| head.get("task") == Some("2")));
+
+    // A task that is not part of a release means what it says.
+    site.ready(tasks.port, &[1]);
+    site.ready(tasks.port, &[1, 3]);
+    assert!((0..10).any(|_| site.ask(get("/")).status() == 503));
+}
