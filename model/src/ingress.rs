@@ -162,6 +162,9 @@ pub struct RouteCounters {
     /// Answers by the time until their head, for each of [`DURATION_BOUNDS_MS`]. The counts are not cumulative.
     pub durations: [u64; DURATION_BOUNDS_MS.len() + 1],
     pub duration_sum_us: u64,
+    /// Requests without an answer, whose clients have left after a long wait.
+    #[serde(default, with = "Added::<9, 500>")]
+    pub given_up: u64,
 }
 
 /// The requests that were sent to one task.

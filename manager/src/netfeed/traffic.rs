@@ -20,7 +20,7 @@ pub struct Traffic {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RouteTraffic {
     pub requests: u64,
-    /// Answers with a status of 5xx.
+    /// Answers with a status of 5xx, and requests whose clients gave up waiting.
     pub errors: u64,
     /// The rate of the last few seconds, rounded up.
     pub per_second: u64,

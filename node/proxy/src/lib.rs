@@ -22,6 +22,7 @@
 //!   and `task_tls`.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
+//!   `visit` decides whether a request has failed for its route.
 //!
 //! # What it never does
 //!
@@ -75,6 +76,7 @@ mod task_tls;
 mod tls;
 mod tunnel;
 mod upload;
+mod visit;
 mod vitals;
 
 pub use limits::Limits;

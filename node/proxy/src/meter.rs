@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use parking_lot::Mutex;
 use shoal_model::survey::{BUCKETS, Counts, Tally};
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 /// The most paths of a service that are known to have worked.
@@ -33,6 +33,37 @@ pub(crate) struct Attempt(Option<(Arc<Meter>, Origin)>);
 
 /// The hashes of paths that have worked. A newer one may take the place of an older one.
 pub(crate) struct KnownPaths(Box<[AtomicU32]>);
+
+/// What visitors have shown about the path that a route's probes ask for.
+///
+/// The front page of an API may always fail. Probes of it would then turn one request of a scanner into an outage.
+#[derive(Default)]
+pub(crate) struct FrontPage {
+    has_worked: AtomicBool,
+    have_others_worked: AtomicBool,
+    /// A request has failed since the last success, and a front page that never works does not explain that.
+    is_failing: AtomicBool,
+}
+
+impl FrontPage {
+    /// Notes the answer to a visitor, who has asked for the front page or for another path.
+    pub(crate) fn note(&self, is_for_front: bool, status: StatusCode) {
+        if status.is_server_error() {
+            let is_explained = is_for_front && self.have_others_worked.load(Relaxed);
+            self.is_failing.fetch_or(!is_explained, Relaxed);
+        } else if is_for_front {
+            self.has_worked.store(true, Relaxed);
+        } else if status.is_success() {
+            self.have_others_worked.store(true, Relaxed);
+            self.is_failing.store(false, Relaxed);
+        }
+    }
+
+    /// Whether a probe that fails would show that the route does.
+    pub(crate) fn are_probes_telling(&self) -> bool {
+        self.has_worked.load(Relaxed) || self.is_failing.load(Relaxed)
+    }
+}
 
 impl Origin {
     /// `path` has no query, so that one page is one path however it is asked for.

@@ -11,6 +11,7 @@ use crate::table::Route;
 use crate::tally::Tally;
 use crate::tunnel::UpgradeRequest;
 use crate::upload::{self, Rules, Upload};
+use crate::visit::Visit;
 use crate::{forward_auth, path, readiness};
 use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -39,19 +40,15 @@ pub(crate) async fn handle(
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
             let origin = Origin::visitor(client.address, request.uri().path());
+            let waits_since = request.body().is_end_stream().then_some(started);
+            let visit = Visit::begin(&route, origin, request.uri().path(), waits_since);
             let tally = route.tallies.begin(started);
             let passage =
                 Passage { connection: &connection, route: &route, origin, client, tally: &tally };
             let mut wishes = route.options.wishes(&request, client);
             let response =
                 passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
-            // A service that was scaled to zero is meant to answer 503.
-            let has_failed = response.status().is_server_error() && route.stopped.is_none();
-            // The proxy's own redirects and refusals don't show that a site works.
-            if has_failed || !matches!(response.body(), Content::Own(_)) {
-                let witness = route.service.known_paths.witness(origin, response.status());
-                route.meter.begin(Some(witness)).end(has_failed);
-            }
+            visit.answered(response.status(), matches!(response.body(), Content::Own(_)));
             route.count(response.status(), started.elapsed());
             tally.answered(response.status().as_u16());
             let limits = &connection.shared.limits;

@@ -54,7 +54,7 @@ impl Surveys {
             answer.routes.insert(key.clone(), meter.take());
             let Some(route) = table.route_of(key) else { continue };
             route.meter.attach(&meter);
-            if *is_probed {
+            if *is_probed && route.front.are_probes_telling() {
                 let tasks = self.in_turn(&route.service.tasks());
                 self.probe(route, tasks.into_iter().map(|task| (task, meter.clone())).collect());
             }

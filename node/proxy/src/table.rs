@@ -1,7 +1,7 @@
 //! An [`IngressState`] in the form that requests use. A new table shares with the old one all that has not changed.
 
 use crate::headers::is_forgeable;
-use crate::meter::MeterSlot;
+use crate::meter::{FrontPage, MeterSlot};
 use crate::options::Options;
 use crate::password::Users;
 use crate::redirect::Redirects;
@@ -49,6 +49,7 @@ pub(crate) struct Route {
     pub(crate) redirects: Option<Redirects>,
     pub(crate) options: Options,
     pub(crate) meter: MeterSlot,
+    pub(crate) front: Arc<FrontPage>,
     /// [`ProxyRoute::stopped`], in a form that responses share.
     pub(crate) stopped: Option<Bytes>,
     pub(crate) tallies: Arc<Tallies>,
@@ -97,7 +98,13 @@ impl Table {
                     let same_service = old.filter(|old| old.source.service_id == source.service_id);
                     let tallies =
                         same_service.map(|old| Arc::clone(&old.tallies)).unwrap_or_default();
-                    Arc::new(Route { login_headers, tallies, ..next.route(key, source, counters) })
+                    let front = same_service.map(|old| Arc::clone(&old.front)).unwrap_or_default();
+                    Arc::new(Route {
+                        login_headers,
+                        tallies,
+                        front,
+                        ..next.route(key, source, counters)
+                    })
                 }
             };
             problems
@@ -187,6 +194,7 @@ impl Table {
             redirects: Redirects::compile(&source.options.labels.redirects),
             options,
             meter: MeterSlot::default(),
+            front: Arc::default(),
             stopped: source.stopped.clone().map(Bytes::from),
             tallies: Arc::default(),
             counters,
@@ -287,6 +295,10 @@ impl Route {
     /// The scheme in which the tasks are asked.
     pub(crate) fn scheme(&self) -> &'static str {
         if self.source.options.task_tls { "https" } else { "http" }
+    }
+
+    pub(crate) fn count_given_up(&self) {
+        self.counters.lock().given_up += 1;
     }
 
     pub(crate) fn count(&self, status: StatusCode, time: Duration) {

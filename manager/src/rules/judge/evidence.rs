@@ -94,7 +94,7 @@ pub(super) fn views(tally: &Tally) -> impl Iterator<Item = Counts> {
 pub(super) fn serves_other_paths(tally: &Tally) -> bool {
     let share = failed_share(tally.visitors());
     without_each(&tally.paths)
-        .any(|rest| rest.served >= SERVED_MIN && failed_share(rest) < share / 4.0)
+        .any(|rest| rest.served >= SERVED_MIN && failed_share(rest) <= share / 4.0)
 }
 
 /// Whether only one path of the new version has failed, and visitors ask for others that it has hardly been tried on.

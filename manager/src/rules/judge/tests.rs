@@ -282,6 +282,14 @@ fn a_site_with_few_visitors_that_fails_them_all_raises_an_alarm() {
 }
 
 #[test]
+fn an_alarm_ends_when_visitors_are_served_again_although_the_front_page_still_fails() {
+    let mended: Program =
+        |path, second| Some(if second < 40 || path == FRONT_PAGE { 1.0 } else { 0.0 });
+    let alarms = alarms(mended, &[Load { per_second: 0.3, client: None, path: Some(1) }], 0);
+    assert!(alarms[40].is_some() && alarms[100..].iter().all(Option::is_none), "{alarms:?}");
+}
+
+#[test]
 fn a_short_outage_and_one_bad_path_do_not_add_up_to_an_alarm() {
     let both: Program = |path, second| Some(if second < 3 || path == 1 { 1.0 } else { 0.0 });
     let alarms = alarms(both, &[CROWD, Load { client: None, ..HAMMER }], 0);

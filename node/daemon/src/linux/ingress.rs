@@ -91,8 +91,8 @@ impl Ingress {
         let total = |route: RouteCounters| {
             let [.., errors] = route.responses;
             TaskCounters {
-                requests: route.responses.iter().fold(0, |a, b| b.saturating_add(a)),
-                errors,
+                requests: route.responses.into_iter().fold(route.given_up, u64::saturating_add),
+                errors: errors.saturating_add(route.given_up),
             }
         };
         let routes = counters.routes.into_iter().map(|(key, route)| (key, total(route)));
