@@ -8,7 +8,7 @@ use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::service::UpdateState;
 use shoal_model::traefik::label_key;
-use shoal_model::{Labels, Service, ServiceSpec, TaskState};
+use shoal_model::{Labels, SecretId, Service, ServiceSpec, TaskState};
 
 /// The spec that a failed update returns to, if it has one.
 pub(crate) fn fallback(state: &State, service: &Service) -> Option<ServiceSpec> {
@@ -90,9 +90,7 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
         } else if other.spec.job.is_none() {
             is_suggested |= other.spec.task.writes_data() && update != Some(UpdateState::Paused);
         } else if other.spec.schedule.is_none() {
-            let tasks = state.tasks_by_service(other.id);
-            let of_run = tasks.filter(|task| task.spec_version == other.spec_version);
-            let ends: Vec<_> = of_run.map(|task| task.status.state).collect();
+            let ends = states_of_run(state, other);
             if ends.contains(&TaskState::Complete) {
                 return true;
             }
@@ -100,6 +98,25 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
         }
     }
     is_suggested && !is_refuted
+}
+
+/// Whether a one-off job has failed with the newest data of the secret, and none has completed with it. That data may be a typo.
+pub(crate) fn is_newest_in_doubt(state: &State, id: SecretId) -> bool {
+    let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
+    let jobs = state.secret_users(id).filter(|user| {
+        user.spec.job.is_some()
+            && user.spec.schedule.is_none()
+            && user.spec.task.revision_of(id) == Some(newest)
+    });
+    let ends: Vec<_> = jobs.flat_map(|job| states_of_run(state, job)).collect();
+    ends.contains(&TaskState::Failed) && !ends.contains(&TaskState::Complete)
+}
+
+/// The states of the tasks of a job's present version.
+fn states_of_run(state: &State, job: &Service) -> Vec<TaskState> {
+    let tasks = state.tasks_by_service(job.id);
+    let of_run = tasks.filter(|task| task.spec_version == job.spec_version);
+    of_run.map(|task| task.status.state).collect()
 }
 
 /// The spec that the tasks were to have when the present update began, if that is newer than version `number`.

@@ -20,6 +20,7 @@ services:
     <<: *app
     command: test $MIGRATION != broken
     environment: {}
+    secrets: [password]
   worker: *app
   cron:
     <<: *app
@@ -80,6 +81,11 @@ going_back() {
     is 'V=1 V=1 V=1 V=1' versions
     is "$(one_line "$before")" tasks shop_db shop_migrate
     is new within shop_db cat /run/secrets/password
+
+    # A password that the migration has failed with may be a typo, so a rollback does not hand it out.
+    MIGRATION=broken PASSWORD=typo fail 4
+    has 'a job has failed with the newer data' shoal stack rollback shop
+    is new within shop_web cat /run/secrets/password
 }
 
 canary() {
