@@ -338,7 +338,10 @@ impl std::fmt::Display for StayReason {
         match self {
             Self::HasData => f.write_str("it has data, so it never goes back by itself"),
             Self::AfterJob(job) => {
-                write!(f, "it has not failed, and the job `{job}` has completed")
+                write!(
+                    f,
+                    "the job `{job}` has completed, and it had not failed when the others went back"
+                )
             }
             Self::IsNew => f.write_str("it is new, so it has no earlier version"),
             Self::IsJob => f.write_str("a rollback never runs a job again"),
