@@ -2,9 +2,11 @@
 
 use super::{World, spec};
 use crate::consensus::Consensus as _;
+use crate::rules::guards::services;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::route::RouteSpec;
 use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, level, testing};
+use std::collections::BTreeSet;
 
 #[tokio::test]
 async fn neither_the_upgrade_nor_scaling_is_a_deployment_and_the_defaults_replace_no_task() {
@@ -22,7 +24,11 @@ async fn neither_the_upgrade_nor_scaling_is_a_deployment_and_the_defaults_replac
     assert!(!service.starts_first());
     assert_eq!(service.drain_timeout(true).as_secs(), 4);
 
+    let warnings =
+        |spec: &ServiceSpec| services::warnings(&world.store.view(), spec, &BTreeSet::new());
+    assert!(warnings(&shop).is_empty());
     shop.labels.insert("team".to_owned(), "shop".to_owned());
+    assert!(warnings(&shop).concat().contains("a new task starts before the old one stops"));
     world.update(shop, false).await.unwrap();
     let service = world.service().await.service;
     assert!(service.starts_first());

@@ -4,6 +4,7 @@ use super::spelling;
 use crate::rules::defaults;
 use crate::store::State;
 use shoal_model::placement::AFFINITIES_MAX;
+use shoal_model::route_defaults::Defaults;
 use shoal_model::spec::{OnPartition, UpdateConfig, UpdateOrder};
 use shoal_model::{Service, ServiceMode, ServiceSpec, fence};
 use std::collections::BTreeSet;
@@ -25,11 +26,25 @@ pub(crate) fn warnings(
     warnings.extend(spec.labels.keys().filter(is_new).filter_map(|label| spelling::warning(label)));
     if let Some(stored) = state.service_by_name(&spec.name).filter(|stored| !stored.pending_delete)
     {
+        warnings.extend(gained_defaults_warning(state, stored, spec));
         warnings.extend(lost_defaults_warning(state, stored, spec));
         warnings.extend(lost_routes_warning(state, stored, spec));
         warnings.extend(lost_variables_warning(&stored.spec, spec));
     }
     warnings
+}
+
+/// 0.1.0 did not record whether `stop-first` was written, so a service that it has stored may have meant it.
+fn gained_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let gains = stored.defaults == Defaults::Swarm
+        && defaults::after_change(state, stored, spec, false).apply_to(spec);
+    (gains && spec.update.stated_order().is_none()).then(|| {
+        format!(
+            "`{}` has a route and no data, so from now on a new task starts before the old one stops: if two must \
+             never run at once, use `--update-order stop-first`, or `order: stop-first` in a stack file",
+            spec.name
+        )
+    })
 }
 
 /// Data or a port of the host ends the defaults of a route, which nobody expects of a new volume.
