@@ -41,17 +41,12 @@ struct Members {
     groups: [Vec<Arc<Task>>; 2],
     /// The tasks on this node, if they may be preferred to others.
     local: Vec<Arc<Task>>,
-    /// The usual tasks are of more than one version.
-    is_updating: bool,
-}
-
-fn is_mixed(tasks: &[Arc<Task>]) -> bool {
-    tasks.windows(2).any(|pair| pair[0].version != pair[1].version)
 }
 
 /// Nothing is preferred during a release, because each version is judged by the requests that it gets.
 fn preferable([usual, canaries]: &[Vec<Arc<Task>>; 2]) -> Vec<Arc<Task>> {
-    let is_one_version = canaries.is_empty() && !is_mixed(usual);
+    let is_one_version =
+        canaries.is_empty() && usual.windows(2).all(|pair| pair[0].version == pair[1].version);
     let has_choice = is_one_version && usual.iter().any(|task| !task.is_local);
     usual.iter().filter(|task| has_choice && task.is_local).cloned().collect()
 }
@@ -90,8 +85,7 @@ impl Service {
         }
         let local = preferable(&groups);
         *self.locality.lock() = Locality::default();
-        let is_updating = is_mixed(&groups[0]);
-        self.members.send_replace(Members { source: backends.clone(), groups, local, is_updating });
+        self.members.send_replace(Members { source: backends.clone(), groups, local });
         old.into_values().inspect(|task| task.remove()).collect()
     }
 
@@ -139,14 +133,15 @@ impl Service {
         }
         let first =
             is_for_canary(self.requests.fetch_add(1, Relaxed), members.source.canary_percent);
-        let load = if members.is_updating { Task::load_in_update } else { Task::active };
         let in_group = |group: usize| {
             let tasks = members.groups.get(group).unwrap_or(&members.local);
             let (before, after) =
                 tasks.split_at(self.turns[group].fetch_add(1, Relaxed).checked_rem(tasks.len())?);
             let usable =
                 after.iter().chain(before).filter(is_new).filter(|task| !task.is_avoided(port));
-            usable.take(2).min_by_key(|task| load(task))
+            let mut pair = usable.take(2).peekable();
+            let in_turn = pair.next_if(|task| task.keeps_its_turn());
+            in_turn.or_else(|| pair.min_by_key(|task| task.active()))
         };
         let prefers_local =
             !members.local.is_empty() && self.locality.lock().prefers_local(Instant::now());
@@ -214,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn in_an_update_a_task_that_has_answered_keeps_its_turn_despite_some_open_requests() {
+    fn a_task_of_a_new_version_that_has_answered_keeps_its_turn_despite_some_open_requests() {
         let service = Service::default();
         let mut updating = backends(&[0, 1]);
         updating.tasks[1].version = 2;

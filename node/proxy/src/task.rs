@@ -19,11 +19,10 @@ const IDLE: Duration = Duration::from_secs(4);
 /// gunicorn closes one after 2 s, and a request that can't be repeated must not cross that on the way.
 const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
-/// So many open requests don't cost a task its turn while two versions serve. They are enough to show that one hangs.
-const ALLOWANCE_IN_UPDATE: u64 = 16;
-/// For so long a task of a new version may say that it is still starting. The leader takes a version back that goes on saying
-/// so, and has decided that by then.
-const STARTING_MAX: Duration = Duration::from_secs(60);
+/// For so long a task of a new version is on trial. The leader has decided about one that hangs, or never starts, by then.
+const JUDGED_FOR: Duration = Duration::from_secs(60);
+/// So many open requests are enough to show that a new version hangs.
+const OPEN_FOR_VERDICT: u64 = 16;
 
 pub(crate) struct Task {
     pub(crate) id: TaskId,
@@ -114,20 +113,25 @@ impl Task {
         self.active.load(SeqCst)
     }
 
-    /// How busy the task counts as while two versions serve.
+    /// Whether the task gets the request whose turn it is, even if another task is less busy.
     ///
-    /// A version whose requests hang looks busy. If it got no more for that, it could never be judged. But one that has not
-    /// answered at all may still be loading, and probes judge it.
-    pub(crate) fn load_in_update(&self) -> u64 {
-        let allowance = if self.has_answered.load(Relaxed) { ALLOWANCE_IN_UPDATE } else { 0 };
-        self.active().saturating_sub(allowance)
+    /// A new version whose requests hang looks busy. If it got no more for that, it could never be judged. But one that has
+    /// not answered at all may still be loading, and probes judge it.
+    pub(crate) fn keeps_its_turn(&self) -> bool {
+        self.is_just_released()
+            && self.has_answered.load(Relaxed)
+            && self.active() < OPEN_FOR_VERDICT
+    }
+
+    fn is_just_released(&self) -> bool {
+        self.released_at.get().is_some_and(|at| at.elapsed() < JUDGED_FOR)
     }
 
     /// Whether this answer means that a task of a new version is still starting. A web server in front of a program listens
     /// at once, and answers so until that program is up.
     pub(crate) fn is_starting(&self, status: StatusCode) -> bool {
         matches!(status, StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE)
-            && self.released_at.get().is_some_and(|at| at.elapsed() < STARTING_MAX)
+            && self.is_just_released()
     }
 
     /// Counts the answer to a visitor or a probe for the task's version. That of a task which is starting counts as none.
