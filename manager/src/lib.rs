@@ -96,6 +96,11 @@
 //! * [`providers`] reads and changes records in the user's DNS zones, and calls Hetzner's Cloud API. It is the only code
 //!   that sends a provider's token, and it keeps the providers' limits of requests.
 //!
+//! # DNS records
+//!
+//! `records` keeps the records of the routes' names in line with the nodes in service. It stores its claim on an address
+//! before it asks the provider to add it, and touches no record that it has not claimed.
+//!
 //! # Reporting trouble
 //!
 //! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the conditions that
@@ -132,6 +137,7 @@ pub mod nodes;
 pub mod providers;
 mod quorum;
 pub mod raft;
+mod records;
 pub mod role_manager;
 pub mod rules;
 mod runner;

@@ -166,6 +166,10 @@ kinds! {
     RoutePortsClosed = "route_ports_closed",
     /// A floating address has no node that serves it, its provider does not assign it, or another machine answers for it.
     FloatingAddressFailing = "floating_address_failing",
+    /// A name of the routes has DNS records that are not the cluster's.
+    DnsNameTaken = "dns_name_taken",
+    /// The DNS records of the routes' names can't be made, read or changed.
+    DnsRecordsFailing = "dns_records_failing",
 }
 
 impl ConditionKind {

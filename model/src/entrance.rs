@@ -3,6 +3,7 @@
 //! The leader checks the proxies and stores a [`Standing`] for each ingress node. DNS records, floating addresses and the
 //! path for load balancers all follow [`Entrance::in_service_among`].
 
+use crate::dns_name::{RecordChange, RecordSettings};
 use crate::floating::{FloatingAddress, FloatingView, Mover};
 use crate::{Meta, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -48,11 +49,16 @@ pub struct EntranceSettings {
     pub leave_timeout: Duration,
     /// The time that a load balancer needs to notice a change of the answer at [`READY_PATH`].
     pub balancer_delay: Duration,
+    pub records: RecordSettings,
 }
 
 impl Default for EntranceSettings {
     fn default() -> Self {
-        Self { leave_timeout: Duration::from_secs(120), balancer_delay: Duration::from_secs(60) }
+        Self {
+            leave_timeout: Duration::from_secs(120),
+            balancer_delay: Duration::from_secs(60),
+            records: RecordSettings::default(),
+        }
     }
 }
 
@@ -155,6 +161,7 @@ pub enum EntranceChange {
         mover: Mover,
     },
     RemoveFloating(IpAddr),
+    Records(RecordChange),
 }
 
 /// What still sends visitors to a node that is leaving.

@@ -154,6 +154,7 @@ object_id!(ClusterId);
 object_id!(CertificateId);
 object_id!(ReceiverId);
 object_id!(SilenceId);
+object_id!(DnsNameId);
 object_id!(
     /// A message to a receiver of alerts.
     MessageId

@@ -51,6 +51,7 @@ pub mod container;
 pub mod control;
 pub mod device;
 pub mod digest;
+pub mod dns_name;
 pub mod dns_record;
 pub mod entrance;
 pub mod error;

@@ -30,6 +30,7 @@ macro_rules! with_object_kinds {
             Receiver(id: $crate::id::ReceiverId) = $crate::alert::Receiver, receiver, receivers;
             Silence(id: $crate::id::SilenceId) = $crate::alert::Silence, silence, silences;
             Entrance = $crate::entrance::Entrance, entrance, entrances;
+            DnsName(id: $crate::id::DnsNameId) = $crate::dns_name::DnsName, dns_name, dns_names;
         }
     };
 }
@@ -39,6 +40,7 @@ impl ObjectKey {
     pub const fn feature_level(self) -> u32 {
         match self {
             Self::Condition(kind, _) => kind.feature_level(),
+            Self::DnsName(..) => crate::level::V0_2,
             Self::Entrance => crate::level::V0_2,
             Self::Cluster { .. }
             | Self::Certificate(..)

@@ -50,6 +50,11 @@ fn root_alerts_tell_of_routes_without_an_answer_and_of_closed_ports() {
 }
 
 #[test]
+fn root_alerts_tell_of_dns_records_that_are_foreign_or_cannot_be_changed() {
+    story(1, "manager1 records");
+}
+
+#[test]
 fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
     story(1, "manager1 alertmanager");
 }

@@ -100,6 +100,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /routes", "", "", ""),
         ("get /ingress", "", "", ""),
         ("post /ingress/nodes/{name}/leave", "worker1", "", "{}"),
+        ("get /ingress/dns", "", "", ""),
         ("get /certificates", "", "", ""),
         ("get /acme", "", "", ""),
         ("get /local-root", "", "", ""),

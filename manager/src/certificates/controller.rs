@@ -3,7 +3,7 @@
 use super::order::Attempt;
 use super::{objects, plan};
 use crate::context::Context;
-use crate::rules::{IdSource, Moment, Pass};
+use crate::rules::{IdSource, Moment, Pass, records};
 use crate::runner::{Jobs, Reconciler};
 use crate::store::{Change, Entity, State};
 use futures_util::FutureExt as _;
@@ -158,6 +158,7 @@ impl CertificateController {
             let revocable = certificate.revocable().filter(|leaf| !plan::is_served(state, leaf));
             let is_at_rest = certificate.order.is_none() && now < plan::due_at(certificate);
             let order_wait = plan::attempt_at(certificate, changed_at).since(now);
+            let order_wait = order_wait.max(records::order_wait(state, &certificate.name, now));
             let works = [
                 orders_own.then(|| after_pause(Work::Order, order_wait)),
                 revocable.map(|_| after_pause(Work::Revocation, Duration::ZERO)),

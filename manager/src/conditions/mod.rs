@@ -15,6 +15,7 @@ mod jobs;
 pub(crate) mod lost_quorum;
 mod outages;
 mod ports;
+mod records;
 mod rehearsals;
 mod releases;
 mod replicas;
@@ -39,6 +40,7 @@ pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
             found.push(routes::unreviewed(inputs));
             found.push(ports::closed(inputs));
             found.push(floating::failing(inputs));
+            found.extend(records::of_cluster(inputs));
             found
         }),
         Subject::Node(id) => state.node(id).map(|node| cluster::of_node(inputs, node)),

@@ -46,6 +46,8 @@ impl Context {
             ControlRequest::ChangeEntrance(it) => it.handle(call).await?.into_frames(),
             ControlRequest::LeaveEntrance(it) => it.handle(call).await?.into_frames(),
             ControlRequest::LeaveForShutdown(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::GetDnsRecords(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AdoptDnsName(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),

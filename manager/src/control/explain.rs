@@ -109,6 +109,9 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     }
     let hosts: BTreeSet<_> =
         state.routes_of(service.id).map(|it| it.spec.key.host.as_str()).collect();
+    for problem in hosts.iter().filter_map(|host| crate::rules::records::problem(state, host)) {
+        summary = format!("{summary}\n{problem}");
+    }
     for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {
         summary = format!("{summary}\n{problem}");
     }

@@ -23,6 +23,7 @@ mod node;
 mod node_plan;
 mod plan;
 mod rebalance;
+mod records;
 mod route;
 mod secret;
 mod server;

@@ -54,6 +54,7 @@ impl Viewer<'_> {
             .filter(|_| spec.options.tls == RouteTls::Required);
         let mut problems = self.node_problems.clone();
         problems.extend(certificate.and_then(|certificate| certificate.problem(self.now)));
+        problems.extend(crate::rules::records::problem(state, spec.key.host.as_str()));
         problems.extend(closed_by.map(ToString::to_string));
         if service.spec.is_scaled_to_zero() && leads_to_tasks(spec) {
             problems.push(format!("service `{name}` is scaled to zero, so its routes answer 503"));

@@ -18,7 +18,7 @@
 //! * [`reaper`] deletes objects that are no longer needed.
 //! * `volume_stream` sends nodes their orders about volumes when those change.
 //!
-//! The loops for certificates and alerts have modules of their own, and are started here too. `forecast` runs loops on a
+//! The loops for certificates, DNS records and alerts have modules of their own, and are started here too. `forecast` runs loops on a
 //! copy of the store, to show a user what a change would do.
 
 pub mod allocator;
@@ -44,6 +44,7 @@ use crate::alerts::ClusterAlerts;
 use crate::certificates::CertificateController;
 use crate::conditions::Memory;
 use crate::context::Context;
+use crate::records::RecordController;
 use crate::runner;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
@@ -62,6 +63,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());
+    loops.spawn(runner::run(context.clone(), RecordController::new(&context)).boxed());
     loops.spawn(runner::run(context.clone(), ClusterAlerts::new(&context)).boxed());
     loops.spawn(volume_stream::run(context.clone()).boxed());
     let volumes = volumes::VolumeLoop::new(context.volume_feeds.clone());

@@ -18,6 +18,7 @@
 //! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
 //! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
 //! * `entrance` says which ingress nodes are in service, and when one that leaves may go.
+//! * `records` plans the DNS records of the routes' names.
 //! * [`ingress_ports`] tells a closed port of an ingress node from one that is only restricted.
 //! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
 //! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
@@ -41,6 +42,7 @@ pub(crate) mod one_off;
 pub mod orchestrator;
 mod pass;
 pub(crate) mod progress;
+pub(crate) mod records;
 pub(crate) mod rollback;
 pub(crate) mod secret;
 pub(crate) mod service;

@@ -517,6 +517,10 @@ requests! {
     } -> LeaveProgress;
     /// [`LeaveEntrance`] for the calling node, which may be a worker, and whose proxy is about to stop.
     LeaveForShutdown -> LeaveProgress;
+    /// The names of the routes, with their DNS records.
+    GetDnsRecords -> crate::dns_name::RecordsView;
+    /// Has the leader replace the addresses or the alias of a name with the cluster's records.
+    AdoptDnsName(crate::route::Host) -> ();
 }
 
 impl ControlRequest {

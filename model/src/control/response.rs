@@ -8,6 +8,7 @@ use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
 use crate::codec;
+use crate::dns_name::RecordsView;
 use crate::entrance::{EntranceView, LeaveProgress};
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::Item;
@@ -81,6 +82,7 @@ pub enum ControlResponse {
     Review(Box<Review>),
     Entrance(Box<EntranceView>),
     LeaveProgress(LeaveProgress),
+    DnsRecords(Box<RecordsView>),
 }
 
 /// A value that answers a request.
@@ -207,6 +209,7 @@ response!(LabelRoutes(Vec<LabelRoute>));
 response!(Review(Box<Review>));
 response!(Entrance(Box<EntranceView>));
 response!(LeaveProgress(LeaveProgress));
+response!(DnsRecords(Box<RecordsView>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

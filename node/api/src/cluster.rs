@@ -127,6 +127,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::GetIssuers(_)
             | Is::ListRoutes(_)
             | Is::GetEntrance(_)
+            | Is::GetDnsRecords(_)
             | Is::ListReceivers(_)
             | Is::ListSilences(_)
             | Is::PlanRebalance(_)

@@ -303,6 +303,28 @@ routes() {
     no_match -E '^began (route_|replicas_)[a-z_]* (fine|stopped) ' team.alerts
 }
 
+# shellcheck disable=SC2329 # providers.sh calls these.
+records() {
+    outside() { nsenter --net="$beside" "$@"; }
+    background() { nsenter --net="$beside" "${@:2}" >>server.err 2>&1 8>&- 9<&- & started+=($!); }
+    . "${0%/*}/providers.sh"
+    echo 'old 60 A 192.0.2.9' >example.org.zone
+    name_server example.org
+    use_provider rfc2136 "$address"
+    shoal ingress address manager1 "$address"
+    shoal svc create -d --name shop --route host=old.example.org,port=80,tls=off --replicas 0 --no-resolve-image busybox true
+    shoal ingress dns enable
+    began dns_name_taken cluster
+    shoal ingress dns adopt old.example.org
+    ended dns_name_taken cluster
+
+    shoal cert config --dns-algorithm hmac-sha512
+    shoal ingress address manager1 203.0.113.1
+    began dns_records_failing cluster
+    shoal cert config --dns-algorithm hmac-sha256
+    ended dns_records_failing cluster
+}
+
 volumes() {
     mkdir image
     printf '%s\n' 'FROM busybox' 'VOLUME /data/inner' >image/Dockerfile

@@ -27,6 +27,9 @@ pub(crate) enum IngressCommand {
     /// Manage addresses that move to a node in service
     #[command(subcommand)]
     Floating(FloatingCommand),
+    /// Keep the DNS records of the routes' names in line with the nodes in service
+    #[command(subcommand)]
+    Dns(super::dns::DnsCommand),
     /// Take a node out of service until it has restarted, and wait until visitors go elsewhere
     Leave {
         /// Name or ID

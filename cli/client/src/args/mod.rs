@@ -13,6 +13,7 @@ pub(crate) mod certificate;
 pub(crate) mod cluster;
 pub(crate) mod container;
 pub(crate) mod daemon;
+pub(crate) mod dns;
 mod expected;
 pub(crate) mod groups;
 pub(crate) mod image;

@@ -33,6 +33,7 @@ pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result
             client.v1(&SET_ADDRESSES, &[&node]).body(&body).send().await?;
             print(&format!("{node}\n"))
         }
+        IngressCommand::Dns(command) => super::dns::dispatch(client, command).await,
         IngressCommand::Inspect(format) => {
             print_objects(&[client.v1(&INGRESS, &[]).send().await?], &format)
         }

@@ -16,6 +16,7 @@ mod copy;
 mod create;
 pub(crate) mod departure;
 mod dispatch;
+mod dns;
 mod events;
 mod explain;
 mod floating;

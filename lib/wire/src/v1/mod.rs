@@ -11,6 +11,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod cluster_backup;
 pub mod disk;
+pub mod dns;
 mod endpoint;
 mod error;
 pub mod event;

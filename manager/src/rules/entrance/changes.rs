@@ -36,6 +36,9 @@ pub(crate) fn change(
             check_time("the leave timeout", settings.leave_timeout, WAIT_MAX)?;
             check_time("the load balancer's delay", settings.balancer_delay, WAIT_MAX)?;
         }
+        EntranceChange::Records(change) => {
+            crate::rules::records::change(state, &mut entrance.settings.records, change)?;
+        }
         EntranceChange::Return(node_id) => {
             entrance.departures.remove(node_id);
         }

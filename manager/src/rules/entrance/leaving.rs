@@ -1,6 +1,7 @@
 //! When a node that leaves the set may stop its proxy.
 
 use super::floating::is_moving_from;
+use crate::rules::records::sends_visitors_to;
 use crate::store::State;
 use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, Standing};
 use shoal_model::{NodeId, Timestamp};
@@ -42,15 +43,11 @@ pub(crate) fn progress(
 ///
 /// Each way to a node has a clause here. A clause holds the node only while waiting helps: if no other node is eligible
 /// for that way, it does not. [`progress`] applies the user's bound.
-fn awaited(
-    _state: &State,
-    entrance: &Entrance,
-    node_id: NodeId,
-    now: Timestamp,
-) -> Option<Awaited> {
+fn awaited(state: &State, entrance: &Entrance, node_id: NodeId, now: Timestamp) -> Option<Awaited> {
     let member = entrance.members.get(&node_id)?;
     let clauses = [
         is_moving_from(entrance, node_id).then_some(Awaited::FloatingAddress),
+        sends_visitors_to(state, node_id, now).then_some(Awaited::Records),
         is_balancer_behind(entrance, member, now).then_some(Awaited::LoadBalancer),
     ];
     clauses.into_iter().flatten().next()

@@ -5,6 +5,7 @@ mod attachment;
 mod certificate;
 mod cluster;
 mod condition;
+mod dns_name;
 mod entrance;
 mod lease;
 mod network;

@@ -11,8 +11,10 @@ use shoal_model::automation::{Automation, Note};
 use shoal_model::certificate::{AcmeSettings, Certificate, Issuers};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::{ControlResponse, RouteView, ServiceView, WatchEvent};
+use shoal_model::dns_name::{NameView, RecordsView};
 use shoal_model::placement::{FailedMove, Rebalance};
 use shoal_model::probe::ProbeKind;
+use shoal_model::quote::Quote;
 use shoal_model::route::{ForwardAuth, LabelOptions, RegexRedirect, RouteOptions, RouteSpec};
 use shoal_model::route_options::{ErrorPages, PageSource, RequestHeader};
 use shoal_model::secret::Revision;
@@ -82,6 +84,7 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         Frame::Routes(it) => Frame::Routes(it.redacted()),
         Frame::Secrets(it) => Frame::Secrets(it.redacted()),
         Frame::Certificates(all) => Frame::Certificates(all.redacted()),
+        Frame::DnsRecords(view) => Frame::DnsRecords(view.redacted()),
         Frame::Issuers(issuers) => Frame::Issuers(issuers.redacted()),
         Frame::Entrance(view) => Frame::Entrance(view.redacted()),
         Frame::End
@@ -308,6 +311,18 @@ impl Redact for Certificate {
             trouble.message = hidden(&trouble.message);
         }
         self
+    }
+}
+
+impl Redact for RecordsView {
+    fn redacted(self) -> Self {
+        let Self { settings, addresses, warnings, names } = self;
+        let redact = |NameView { name, state, published, note, failure }| {
+            // A failure quotes the provider.
+            let failure = failure.map(|failure: Quote| Quote::new(hidden(failure.reveal())));
+            NameView { name, state, published, note, failure }
+        };
+        Self { settings, addresses, warnings, names: names.into_iter().map(redact).collect() }
     }
 }
 

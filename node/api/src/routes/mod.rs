@@ -12,6 +12,7 @@ mod cluster_volumes;
 mod container_io;
 mod container_list;
 mod containers;
+mod dns_records;
 mod entrance;
 mod events;
 mod follow;
@@ -69,6 +70,7 @@ pub(crate) fn table() -> Vec<Route> {
         container_io::routes,
         container_list::routes,
         containers::routes,
+        dns_records::routes,
         entrance::routes,
         events::routes,
         image_commit::routes,

@@ -1,0 +1,85 @@
+//! The DNS records of the routes' names. See docs/reference/ingress.md.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::{objects, words};
+
+pub const RECORDS: Endpoint<DnsRecords> = Endpoint::new(
+    Method::Get,
+    "/ingress/dns",
+    "Lists the names of the routes with their DNS records, and shows the settings for those.",
+);
+
+pub const UPDATE: Endpoint<(), (), DnsRecordsUpdate> = Endpoint::new(
+    Method::Post,
+    "/ingress/dns/update",
+    "Turns the DNS records of the routes' names on or off, or changes their settings.",
+);
+
+pub const ADOPT: Endpoint = Endpoint::new(
+    Method::Post,
+    "/ingress/dns/names/{name}/adopt",
+    "Has the leader replace the A, AAAA and CNAME records of a name with the cluster's. The name is `pending` until then.",
+);
+
+words! {
+    /// A name is `pending` until the leader has looked at its records or changed them, and `waiting` while there is no
+    /// address to publish. A `taken` name has other records, an `alias` leads to another name of the routes, an `unused`
+    /// one has no route any more, and one that is `outside` is in none of the provider's zones.
+    pub enum DnsNameState {
+        Pending = "pending",
+        Published = "published",
+        Waiting = "waiting",
+        Taken = "taken",
+        Alias = "alias",
+        Unused = "unused",
+        Outside = "outside",
+        Ignored = "ignored",
+        Failing = "failing",
+    }
+}
+
+objects! {
+    /// The DNS records of the routes' names.
+    pub struct DnsRecords {
+        /// Whether the leader keeps the records.
+        enabled: bool,
+        /// How long resolvers keep a record. It is never less than the provider allows.
+        #[serde(rename = "TTLSeconds")]
+        ttl_seconds: u64,
+        /// How long a name keeps its records after its last route.
+        keep_seconds: u64,
+        /// The names that are left to the user.
+        ignored: Vec<String>,
+        /// The addresses that the names should have now.
+        addresses: Vec<String>,
+        /// What keeps the records from doing their job.
+        warnings: Vec<String>,
+        /// It is empty unless the records are enabled.
+        names: Vec<DnsName>,
+    }
+
+    /// One name of the routes.
+    pub struct DnsName {
+        name: String,
+        state: DnsNameState,
+        /// The addresses in the records that are the cluster's.
+        addresses: Vec<String>,
+        /// Why it has that state, in words that follow the name.
+        note: String,
+        /// Why the last attempt has failed. It quotes the provider.
+        error: Option<String>,
+    }
+
+    /// The settings to change. The others stay as they are.
+    pub struct DnsRecordsUpdate {
+        enabled: Option<bool>,
+        /// From 1 to 3600. The default is 60.
+        #[serde(rename = "TTLSeconds")]
+        ttl_seconds: Option<u64>,
+        /// At most a year. The default is 3600.
+        keep_seconds: Option<u64>,
+        /// Names to leave to the user, with the records that they have. `*.example.com` also stands for the names that it covers.
+        ignore_add: Vec<String>,
+        ignore_remove: Vec<String>,
+    }
+}

@@ -1,0 +1,72 @@
+//! The rules for the DNS records of the routes' names. Each has one condition for all names, as they share their cause.
+
+use super::inputs::{Finding, GRACE, Inputs, MINUTE, listed};
+use crate::rules::records::{settings, state_of, target};
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::dns_name::{DnsName, NameState};
+
+const COMMAND: &str = "shoal ingress dns ls";
+
+pub(super) fn of_cluster(inputs: &Inputs<'_>) -> Vec<Option<Finding>> {
+    let state = inputs.state;
+    if settings(state).is_none() {
+        return Vec::new();
+    }
+    let target = target(state);
+    let with = |wanted: NameState| {
+        let all = state.dns_names().map(|name| &**name);
+        let mut names = Vec::from_iter(all.filter(|name| state_of(state, name, &target) == wanted));
+        names.sort_by(|one, other| one.name.cmp(&other.name));
+        names
+    };
+    let failing = failing(inputs, &with(NameState::Failing));
+    vec![
+        taken(inputs, &with(NameState::Taken)),
+        failing.or(waiting(inputs, &with(NameState::Waiting))),
+    ]
+}
+
+fn taken(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
+    let first = names.first()?;
+    let what = match names.len() {
+        1 => format!("`{}` {}", first.name, first.obstacle.as_ref()?),
+        _ => format!("{} have DNS records that this cluster does not own", quoted(names)),
+    };
+    let reason = format!(
+        "{what}, so visitors may not reach the nodes in service; see `shoal ingress dns adopt`"
+    );
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    Some(about.warning(Kind::DnsNameTaken, &reason, COMMAND).after(GRACE))
+}
+
+/// A provider that fails while no record needs a change is usually back before anybody could act.
+fn failing(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
+    let failure = names.first()?.failure.as_ref()?;
+    let target = target(inputs.state);
+    let is_late =
+        names.iter().any(|name| name.obstacle.is_none() && name.followed.as_ref() != Some(&target));
+    let misleads = !target.addresses.is_empty()
+        && !target.keeps_ipv4
+        && names.iter().any(|name| !name.published.is_subset(&target.addresses));
+    let effect = if misleads { ", and name a node that is out of service" } else { "" };
+    let reason = format!("the DNS records of {} can't be read or changed{effect}", quoted(names));
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    let finding =
+        about.warning(Kind::DnsRecordsFailing, &reason, COMMAND).quoting(failure.reveal());
+    let grace = if is_late || misleads { GRACE } else { MINUTE * 10 };
+    Some(finding.graded(Severity::Critical, misleads).after(grace))
+}
+
+fn waiting(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
+    names.first()?;
+    let reason = format!(
+        "no node in service has a confirmed address, so there are no DNS records for {}",
+        quoted(names)
+    );
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    Some(about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE))
+}
+
+fn quoted(names: &[&DnsName]) -> String {
+    listed(names.iter().map(|name| format!("`{}`", name.name)))
+}

@@ -1,0 +1,21 @@
+//! The DNS records of the routes' names.
+
+use super::handler::{Call, Handler};
+use crate::providers::{dns_provider, ttl_min};
+use crate::rules::{Failure, records};
+use crate::store::State;
+use shoal_model::control::request::{AdoptDnsName, GetDnsRecords};
+use shoal_model::dns_name::RecordsView;
+
+impl Handler for GetDnsRecords {
+    async fn handle(self, call: Call<'_>) -> Result<RecordsView, Failure> {
+        Ok(records::view(call.state, dns_provider(call.state).map(ttl_min).unwrap_or_default()))
+    }
+}
+
+impl Handler for AdoptDnsName {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((vec![records::adopt(state, &self.0)?], ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
