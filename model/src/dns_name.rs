@@ -24,6 +24,8 @@ pub struct RecordSettings {
     pub ttl: Duration,
     /// How long a name keeps its records after its last route.
     pub keep: Duration,
+    /// Floating addresses take the place of the nodes' addresses of their family.
+    pub uses_floating: bool,
     /// Names that are left to the user. A wildcard stands for itself, and for the names that it covers.
     pub ignored: BTreeSet<Host>,
 }
@@ -34,6 +36,7 @@ impl Default for RecordSettings {
             is_enabled: false,
             ttl: Duration::from_secs(60),
             keep: Duration::from_secs(3_600),
+            uses_floating: true,
             ignored: BTreeSet::new(),
         }
     }
@@ -62,6 +65,7 @@ pub struct RecordChange {
     pub is_enabled: Option<bool>,
     pub ttl: Option<Duration>,
     pub keep: Option<Duration>,
+    pub uses_floating: Option<bool>,
     pub ignore_add: BTreeSet<Host>,
     pub ignore_remove: BTreeSet<Host>,
 }

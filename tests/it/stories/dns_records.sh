@@ -123,7 +123,7 @@ ownership() {
   has 'does not own (192.0.2.9, 2001:db8::9)' shoal svc explain shop
   has 'is served elsewhere, through `*.far.example.org`' shoal route ls
 
-  refused 'not found' shoal ingress dns adopt typo.example.org
+  refused 'does not exist' shoal ingress dns adopt typo.example.org
   shoal ingress dns update --ignore-add cdn.example.org
   shoal ingress dns adopt --all
   for name in {old,a.far}.example.org; do is "$first" published "$name"; done

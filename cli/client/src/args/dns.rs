@@ -38,6 +38,9 @@ pub(crate) struct SettingsArgs {
     /// How long a name keeps its records after its last route (at first 1h)
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) keep: Option<u64>,
+    /// Name the floating addresses, if there are any, in place of the nodes' own (at first true)
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) floating: Option<bool>,
     /// Leave this name and its records to you; *.DOMAIN also stands for the names that it covers
     #[arg(long, value_name = "NAME")]
     pub(crate) ignore_add: Vec<String>,

@@ -47,6 +47,7 @@ async fn update(client: &Client, enabled: Option<bool>, args: SettingsArgs) -> R
         enabled,
         ttl_seconds: args.ttl,
         keep_seconds: args.keep,
+        floating: args.floating,
         ignore_add: args.ignore_add,
         ignore_remove: args.ignore_rm,
     };

@@ -48,6 +48,8 @@ objects! {
         ttl_seconds: u64,
         /// How long a name keeps its records after its last route.
         keep_seconds: u64,
+        /// Whether floating addresses take the place of the nodes' addresses.
+        floating: bool,
         /// The names that are left to the user.
         ignored: Vec<String>,
         /// The addresses that the names should have now.
@@ -78,6 +80,8 @@ objects! {
         ttl_seconds: Option<u64>,
         /// At most a year. The default is 3600.
         keep_seconds: Option<u64>,
+        /// Whether floating addresses take the place of the nodes' addresses. The default is true.
+        floating: Option<bool>,
         /// Names to leave to the user, with the records that they have. `*.example.com` also stands for the names that it covers.
         ignore_add: Vec<String>,
         ignore_remove: Vec<String>,

@@ -3,7 +3,7 @@
 use super::floating_settings;
 use super::leaving::progress;
 use super::members::runs_proxy;
-use crate::rules::Failure;
+use crate::rules::{Failure, records};
 use crate::store::State;
 use shoal_model::entrance::{
     Departure, Entrance, EntranceChange, HOLD_MAX, LeaveProgress, WAIT_MAX,
@@ -37,7 +37,7 @@ pub(crate) fn change(
             check_time("the load balancer's delay", settings.balancer_delay, WAIT_MAX)?;
         }
         EntranceChange::Records(change) => {
-            crate::rules::records::change(state, &mut entrance.settings.records, change)?;
+            records::change(state, &mut entrance.settings.records, change)?;
         }
         EntranceChange::Return(node_id) => {
             entrance.departures.remove(node_id);
@@ -50,7 +50,10 @@ pub(crate) fn change(
         EntranceChange::PutFloating { address, mover } => {
             floating_settings::put(state, entrance, *address, mover)?;
         }
-        EntranceChange::RemoveFloating(address) => floating_settings::remove(entrance, *address)?,
+        EntranceChange::RemoveFloating(address) => {
+            records::check_unnamed(state, *address)?;
+            floating_settings::remove(entrance, *address)?;
+        }
     }
     Ok(())
 }

@@ -16,6 +16,6 @@ mod waits;
 pub(crate) use names::{Hosts, align, due_in, forget_all, hosts, is_expired, write};
 pub(crate) use plan::{Found, Goal, Plan, plan, wildcards_above};
 pub(crate) use report::{problem, state_of, view};
-pub(crate) use requests::{adopt, change};
+pub(crate) use requests::{adopt, change, check_unnamed};
 pub(crate) use target::{leads_here, own_addresses, settings, target};
 pub(crate) use waits::{order_wait, sends_visitors_to};

@@ -7,6 +7,7 @@ use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::dns_name::{DnsName, RecordChange, RecordSettings};
 use shoal_model::route::Host;
+use std::net::IpAddr;
 use std::time::Duration;
 
 const TTL_MIN: Duration = Duration::from_secs(1);
@@ -30,6 +31,7 @@ pub(crate) fn change(
     settings.is_enabled = change.is_enabled.unwrap_or(settings.is_enabled);
     settings.ttl = change.ttl.unwrap_or(settings.ttl);
     settings.keep = change.keep.unwrap_or(settings.keep);
+    settings.uses_floating = change.uses_floating.unwrap_or(settings.uses_floating);
     settings.ignored = &(&settings.ignored - &change.ignore_remove) | &change.ignore_add;
     if !(TTL_MIN..=TTL_MAX).contains(&settings.ttl) {
         return Err(Failure::invalid("the life of DNS records must be from 1s to 1h"));
@@ -45,6 +47,18 @@ pub(crate) fn change(
         )));
     }
     Ok(())
+}
+
+/// Refuses the removal of a floating address to which records lead.
+pub(crate) fn check_unnamed(state: &State, address: IpAddr) -> Result<(), Failure> {
+    let mut used = state.dns_names().filter(|name| name.unused_since.is_none());
+    if settings(state).is_none() || !used.any(|name| name.published.contains(&address)) {
+        return Ok(());
+    }
+    Err(Failure::precondition(format!(
+        "DNS records name `{address}`: confirm the nodes' addresses, run \
+         `shoal ingress dns update --floating=false`, and let the records' life pass first"
+    )))
 }
 
 /// The write that has the leader replace whatever is in the way of a name's records.

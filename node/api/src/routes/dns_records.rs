@@ -28,6 +28,7 @@ async fn show(api: Api, _: V1) -> ApiResult<wire::DnsRecords> {
         enabled: view.settings.is_enabled,
         ttl_seconds: view.settings.ttl.as_secs(),
         keep_seconds: view.settings.keep.as_secs(),
+        floating: view.settings.uses_floating,
         ignored: view.settings.ignored.iter().map(Host::to_string).collect(),
         addresses: view.addresses.iter().map(IpAddr::to_string).collect(),
         warnings: view.warnings,
@@ -41,6 +42,7 @@ async fn update(api: Api, call: V1<(), wire::DnsRecordsUpdate>) -> ApiResult<()>
         is_enabled: body.enabled,
         ttl: body.ttl_seconds.map(Duration::from_secs),
         keep: body.keep_seconds.map(Duration::from_secs),
+        uses_floating: body.floating,
         ignore_add: body.ignore_add.iter().map(|name| host(name)).collect::<ApiResult<_>>()?,
         ignore_remove: body
             .ignore_remove
