@@ -107,7 +107,7 @@ canary() {
     is 'V=1 V=1 V=1 V=1' versions
     is "$(one_line "$before")" tasks -f desired-state=running shop_{web,worker,db}
 
-    DB=2 deploy 3 --canary 50% --promote-after 1h
+    DB=2 has 'It promotes itself after 3600s' deploy 3 --canary 50% --promote-after 1h
     has shoal.promote-after docker service inspect -f '{{json .Spec.Labels}}' shop_web
     shoal stack promote shop
     is 'V=3 V=3 V=3 V=2' versions

@@ -5,6 +5,7 @@ use crate::commands::filtered;
 use crate::error::{CliError, Result};
 use serde::Deserialize;
 use shoal_compose::LABEL_STACK;
+use shoal_wire::docker::service::Service;
 
 /// The value of the filter `label` for a stack.
 pub(super) fn label(stack: &str) -> String {
@@ -35,6 +36,11 @@ pub(super) async fn of_stack(client: &Client, kind: &str, stack: &str) -> Result
     let mut all: Vec<Object> = call.json().await?;
     all.sort_by(|a, b| a.name().cmp(b.name()));
     Ok(all)
+}
+
+/// The services of a stack, with their specs.
+pub(super) async fn services(client: &Client, stack: &str) -> Result<Vec<Service>> {
+    filtered(client.get(&["services"]), &[format!("label={}", label(stack))])?.json().await
 }
 
 /// An empty name would select objects of no stack, or of all.

@@ -2,10 +2,12 @@
 
 use super::release;
 use crate::commands::explain::harmless;
+use shoal_wire::docker::service::Service;
 use shoal_wire::v1::stack::{
     DeploymentState, RunningVersion, ServiceStatus, StackStatus, StackVersion, Stage,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The errors of a deployment that has failed, followed by the [`summary`]. `None` if nothing has failed.
 pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
@@ -60,13 +62,22 @@ fn releases(status: &StackStatus, current: &StackVersion) -> String {
 }
 
 /// What runs while a canary waits for its decision, and the commands that make it.
-pub(super) fn of_canary(stack: &str, status: &StackStatus) -> String {
+pub(super) fn of_canary(stack: &str, status: &StackStatus, services: &[Service]) -> String {
     let tried =
         status.services.iter().filter(|service| runs(service) == Some(RunningVersion::Both));
     let names: Vec<_> = tried.map(|service| service.name.as_str()).collect();
+    let canaries = services.iter().filter(|service| names.contains(&service.spec.name.as_str()));
+    // The first canary that is promoted takes the others with it.
+    let next = match canaries.filter_map(|service| service.spec.shoal.promote_after_ms).min() {
+        Some(wait_ms) => format!(
+            "It promotes itself after {:?}, once it has had enough requests and is no worse. To decide sooner",
+            Duration::from_millis(wait_ms)
+        ),
+        None => "Next".to_owned(),
+    };
     format!(
         "The canary of stack {stack} is ready. What runs now:\n{}Compare the versions with `shoal svc ps {}`.\n\
-         Next: `shoal stack promote {stack}` or `shoal stack abort {stack}`.\n",
+         {next}: `shoal stack promote {stack}` or `shoal stack abort {stack}`.\n",
         rows(status),
         names.join(" ")
     )

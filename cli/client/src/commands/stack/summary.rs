@@ -3,7 +3,7 @@
 use super::{objects, release, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
-use crate::commands::{filtered, print};
+use crate::commands::print;
 use crate::error::Result;
 use shoal_model::error::escaped;
 use shoal_wire::docker::route::RouteTls;
@@ -42,7 +42,7 @@ pub(super) async fn show(
     }
     let status = watch::status(client, stack).await.unwrap_or_default();
     let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
-    let services = services(client, stack).await.unwrap_or_default();
+    let services = objects::services(client, stack).await.unwrap_or_default();
     let stopped = services.iter().filter(|service| is_scaled_to_zero(service)).map(|service| {
         let name = &service.spec.name;
         format!("{name} is scaled to 0: `shoal svc scale {name}=1` starts it")
@@ -65,11 +65,6 @@ fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<Strin
     } else {
         format!("Stack {stack} runs {title}; changed services: {changed} of {all}")
     })
-}
-
-async fn services(client: &Client, stack: &str) -> Result<Vec<Service>> {
-    let call = filtered(client.get(&["services"]), &[format!("label={}", objects::label(stack))])?;
-    call.json().await
 }
 
 /// Such a service has converged, but serves nobody. A file that gives no number of replicas leaves it so.

@@ -1,7 +1,7 @@
 //! Shows a deployment while the leader carries it out. Nothing here affects it.
 
 use super::board::Board;
-use super::objects::warn;
+use super::objects::{self, warn};
 use super::outcome;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
@@ -132,7 +132,9 @@ impl Watcher<'_> {
             {
                 self.board.clear();
                 if !self.quiet {
-                    eprint!("{}", outcome::of_canary(self.stack, &status));
+                    let services =
+                        objects::services(self.client, self.stack).await.unwrap_or_default();
+                    eprint!("{}", outcome::of_canary(self.stack, &status, &services));
                 }
                 return Ok(Look::Done(()));
             }
