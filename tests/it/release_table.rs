@@ -4,7 +4,7 @@ use crate::harness::with_cluster;
 use crate::stories::tell;
 
 const ALL_KINDS: &str = "good slow-to-start exits-at-once exits-after-3s never-listens ignores-sigterm answers-500 \
-                         migration-fails";
+                         answers-503-at-first migration-fails";
 
 #[test]
 fn root_a_good_release_fails_no_request_and_one_that_crashes_is_taken_back() {

@@ -16,6 +16,10 @@ program() {
     case $1 in
         first | good | migration-fails) echo "$serve" ;;
         slow-to-start) echo "sleep 12; $serve" ;;
+        answers-503-at-first)
+            echo "cd /www; sed -i 's/500 Broken/503 Loading/' cgi-bin/index.cgi; mv index.html later"
+            echo "(sleep 8; mv later index.html) & $serve"
+            ;;
         exits-at-once) echo 'exit 1' ;;
         exits-after-3s) echo 'httpd -p 80 -h /www; sleep 3; exit 1' ;;
         never-listens) echo 'trap exit TERM; sleep 3600 & wait' ;;
@@ -101,7 +105,7 @@ for row in "${rows[@]}"; do soon test -s "$row.visits"; done
 side_by_side second_release
 for row in "${rows[@]}"; do
     case $row in
-        good | slow-to-start | ignores-sigterm) expect "$row" 0 2 ;;
+        good | slow-to-start | answers-503-at-first | ignores-sigterm) expect "$row" 0 2 ;;
         migration-fails) expect "$row" 1 1; soon is 1 versions "${row}_worker" ;;
         *) expect "$row" 1 1 ;;
     esac
