@@ -9,6 +9,8 @@ use tokio::time::Instant;
 /// How many more requests a client may cancel than it lets be answered. A browser that leaves a page cancels all its
 /// streams at once.
 const CANCELLATIONS: u64 = 500;
+/// Of how many refused uploads of HTTP/2 the rest is read at a time. They hold no place among the open requests.
+const DISCARDING_MAX: u64 = 16;
 
 pub(crate) struct Activity {
     accepted: Instant,
@@ -18,6 +20,7 @@ pub(crate) struct Activity {
     /// The open requests that wait for a backend, and not for the client.
     waiting: AtomicU64,
     cancelled: AtomicU64,
+    discarding: AtomicU64,
     /// The body of the latest request has not been read to its end. Only HTTP/1 sets it.
     has_unread_body: AtomicBool,
     /// The connection has left HTTP for another protocol.
@@ -34,6 +37,7 @@ impl Activity {
             open,
             waiting,
             cancelled,
+            discarding: AtomicU64::new(0),
             has_unread_body: AtomicBool::new(false),
             is_tunnel: AtomicBool::new(false),
         })
@@ -45,6 +49,19 @@ impl Activity {
 
     pub(crate) fn has_unread_body(&self) -> bool {
         self.has_unread_body.load(Relaxed)
+    }
+
+    /// Whether the rest of one more upload may be read. If so, [`Self::end_discarding`] must follow.
+    pub(crate) fn begin_discarding(&self) -> bool {
+        let is_allowed = self.discarding.fetch_add(1, Relaxed) < DISCARDING_MAX;
+        if !is_allowed {
+            self.end_discarding();
+        }
+        is_allowed
+    }
+
+    pub(crate) fn end_discarding(&self) {
+        self.discarding.fetch_sub(1, Relaxed);
     }
 
     pub(crate) fn become_tunnel(&self) {

@@ -3,6 +3,7 @@
 //! *Invariant:* all that a client may not say is removed before anything is set, so that naming a header in
 //! `Connection` can't remove one of ours.
 
+use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -124,6 +125,19 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     remove_if(headers, is_hop_by_hop);
 }
 
+/// Leaves a response at most one length, and none if it can have no body. Clients of HTTP/2 refuse all else.
+pub(crate) fn settle_length(headers: &mut HeaderMap, status: StatusCode) {
+    if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+        headers.remove(header::CONTENT_LENGTH);
+        return;
+    }
+    // hyper has refused a body whose lengths differ.
+    let repeated = items(headers, header::CONTENT_LENGTH).nth(1).map(HeaderValue::from_bytes);
+    if let Some(Ok(length)) = repeated {
+        headers.insert(header::CONTENT_LENGTH, length);
+    }
+}
+
 /// The other end of a connection.
 pub struct Peer {
     pub(crate) address: IpAddr,
@@ -187,7 +201,10 @@ pub fn forward(
     let wants_trailers = has_item(headers, header::TE, "trailers");
     strip_hop_by_hop(headers);
     // `Proxy` becomes `HTTP_PROXY` in CGI. Even a trusted proxy passes on claims that it does not know.
-    remove_if(headers, |name| is_claim(name.as_str()) || name == "proxy");
+    // `Trailer` announces what is dropped.
+    remove_if(headers, |name| {
+        is_claim(name.as_str()) || name == "proxy" || name == header::TRAILER
+    });
     join_cookies(headers);
     headers.reserve(6);
     if wants_trailers {

@@ -11,7 +11,7 @@
 //! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
 //!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
 //! * `http1_stream` stands between a client of HTTP/1 and hyper. It has [`request_line`] escape what hyper would
-//!   refuse in a target, and reads the rest of a refused upload before it closes.
+//!   refuse in a target, and reads the rest of a refused upload before it closes. `client_body` does that for HTTP/2.
 //! * `service` chooses a task, and `locality` says when one on this node is preferred.
 //! * `exchange` sends the task the request, and repeats a request where that is safe.
 //! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
@@ -39,6 +39,7 @@
 mod access_log;
 mod activity;
 mod checks;
+mod client_body;
 mod compression;
 mod cors;
 mod dead_machines;

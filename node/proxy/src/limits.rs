@@ -23,7 +23,8 @@ pub struct Limits {
     pub client_silence: Duration,
     /// For how long a backend may be silent before it answers.
     pub answer: Duration,
-    /// For how long a body waits for the backend's `100 Continue`, which some never send.
+    /// For how long a body waits for the backend's `100 Continue`, which some never send. A `GET` of HTTP/2 that
+    /// leaves its stream open waits as long for a body.
     pub continuation: Duration,
     /// For how long a response that has begun, or a web socket, may be silent.
     pub stream_silence: Duration,

@@ -203,6 +203,8 @@ where
         // The client gets these in their proper form (RFC 9112, section 5).
         builder.allow_obsolete_multiline_headers_in_responses(true);
         builder.allow_spaces_after_header_name_in_responses(true);
+        // Browsers skip a line that is no header, so applications get away with them.
+        builder.ignore_invalid_headers_in_responses(true);
         let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
         let driver: Driver = Box::pin(connection.with_upgrades());
         Ok((Sender::One(sender), Some(driver)))

@@ -1,6 +1,7 @@
 //! From `accept` to the end of a connection.
 
 use crate::activity::Activity;
+use crate::client_body::ClientBody;
 use crate::headers::{Peer, is_in};
 use crate::http1_stream::Http1Stream;
 use crate::limits::Place;
@@ -10,7 +11,7 @@ use crate::reply::Ticket;
 use crate::shared::{Connection, Shared};
 use crate::{preamble, request};
 use hyper::Version;
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use shoal_model::entrance::READY_PATH;
@@ -172,9 +173,8 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         if connection.is_only_for_checks && request.uri().path() != READY_PATH {
             return Box::pin(std::future::ready(Err(HangUp::NoPreamble)));
         }
-        if request.version() != Version::HTTP_2 {
-            connection.activity.set_unread_body(!request.body().is_end_stream());
-        }
+        let is_http2 = request.version() == Version::HTTP_2;
+        let request = request.map(|body| ClientBody::new(body, is_http2, &connection.activity));
         // It is taken before any work, since even a redirect holds memory until the client has read it.
         let place = connection.shared.requests.take(connection.place.address());
         let open = connection.activity.begin();

@@ -5,14 +5,13 @@
 use crate::headers;
 use crate::reply::{self, Content};
 use crate::shared::Connection;
-use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use shoal_model::entrance::READY_PATH;
 use tokio::time::Instant;
 
 /// Whether a request that the proxy would refuse with this status is a load balancer's check.
-pub(crate) fn is_check(request: &Request<Incoming>, refusal: StatusCode) -> bool {
+pub(crate) fn is_check<B>(request: &Request<B>, refusal: StatusCode) -> bool {
     // Many load balancers check with HTTP/1.0, and name no host.
     let lacks_only_a_host = || {
         request.headers().get_all(header::HOST).iter().all(HeaderValue::is_empty)

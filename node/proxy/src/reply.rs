@@ -84,7 +84,14 @@ pub(crate) fn relayed(
     if headers::is_endless(response.headers()) {
         lease.stop_awaiting();
     }
+    let status = response.status();
+    // A task that closes with an upload unread sends a reset. If only the close ends its refusal, that is no failure.
+    lease.ends_anyhow = status.as_u16() >= 300
+        && response.version() != Version::HTTP_2
+        && response.body().size_hint().exact().is_none()
+        && !response.headers().contains_key(header::TRANSFER_ENCODING);
     headers::strip_hop_by_hop(response.headers_mut());
+    headers::settle_length(response.headers_mut(), status);
     *response.version_mut() = Version::HTTP_11;
     Ok(response.map(|body| Content::Relayed(body, lease)))
 }
@@ -114,6 +121,8 @@ impl Content {
                     link.drive(context);
                     polled = Pin::new(body).poll_frame(context);
                 }
+                let polled =
+                    polled.map(|frame| frame.filter(|frame| frame.is_ok() || !lease.ends_anyhow));
                 polled.map_err(io::Error::other)
             }
         }

@@ -1,6 +1,7 @@
 //! One request from its head to the head of its response: route, guards, backend.
 
 use crate::access_log::Entry;
+use crate::client_body::ClientBody;
 use crate::exchange::Exchange;
 use crate::headers::{self, Client, is_in, text};
 use crate::meter::Origin;
@@ -13,7 +14,7 @@ use crate::tunnel::UpgradeRequest;
 use crate::upload::{self, Rules, Upload};
 use crate::visit::Visit;
 use crate::{forward_auth, path, readiness};
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri, Version};
@@ -29,12 +30,12 @@ const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 pub(crate) async fn handle(
     connection: Arc<Connection>,
-    mut request: Request<Incoming>,
+    mut request: Request<ClientBody>,
     mut ticket: Ticket,
 ) -> Response<Reply> {
     let started = Instant::now();
     let is_head = request.method() == Method::HEAD;
-    let is_http2 = request.version() == Version::HTTP_2;
+    let version = request.version();
     let upgrade_request = UpgradeRequest::of(&mut request);
     let mut encoder = None;
     let mut response = match direct(&connection, &mut request, &mut ticket) {
@@ -69,7 +70,7 @@ pub(crate) async fn handle(
     // The next request can't be found behind a body that nobody reads.
     let is_last =
         is_malformed || connection.activity.has_unread_body() || *connection.is_stopping.borrow();
-    if !is_http2 && !status.is_informational() && is_last {
+    if version != Version::HTTP_2 && !status.is_informational() && is_last {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if is_head && is_own {
@@ -79,7 +80,12 @@ pub(crate) async fn handle(
         entry.line.status = status.as_u16();
     }
     ticket.open.delivered();
-    response.map(|content| Reply { content, encoder, ticket })
+    let mut response = response.map(|content| Reply { content, encoder, ticket });
+    // Otherwise hyper promises such a client to keep a connection that it then closes.
+    if version == Version::HTTP_10 && (is_last || response.body().size_hint().exact().is_none()) {
+        *response.version_mut() = version;
+    }
+    response
 }
 
 enum Direction {
@@ -90,7 +96,7 @@ enum Direction {
 /// Brings the request into the one form that is matched and forwarded, and finds its route.
 fn direct(
     connection: &Connection,
-    request: &mut Request<Incoming>,
+    request: &mut Request<ClientBody>,
     ticket: &mut Ticket,
 ) -> Result<Direction, StatusCode> {
     let shared = &connection.shared;
@@ -101,8 +107,8 @@ fn direct(
     if ticket.place.is_none() {
         return Err(StatusCode::TOO_MANY_REQUESTS);
     }
-    if request.method() == Method::CONNECT {
-        return Err(StatusCode::METHOD_NOT_ALLOWED);
+    if let Some(status) = answer_without_route(request) {
+        return Err(status);
     }
     if connection.is_only_for_checks {
         return Err(StatusCode::NOT_FOUND);
@@ -139,8 +145,27 @@ fn direct(
     Ok(Direction::Route(route, client))
 }
 
+/// The status of a request that is for no task, whatever its host.
+fn answer_without_route(request: &Request<ClientBody>) -> Option<StatusCode> {
+    let is_unknown = |expectation: &[u8]| {
+        !expectation.is_empty() && !expectation.eq_ignore_ascii_case(b"100-continue")
+    };
+    if request.method() == Method::CONNECT {
+        Some(StatusCode::METHOD_NOT_ALLOWED)
+    } else if request.version() != Version::HTTP_2
+        && headers::items(request.headers(), header::EXPECT).next().is_some_and(is_unknown)
+    {
+        Some(StatusCode::EXPECTATION_FAILED)
+    } else if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+        // This asks only whether the server is there (RFC 9110, section 9.3.7).
+        Some(StatusCode::OK)
+    } else {
+        None
+    }
+}
+
 /// The target's own authority wins over `Host` (RFC 9112, section 3.2.2).
-fn authority(request: &Request<Incoming>) -> Option<HeaderValue> {
+fn authority(request: &Request<ClientBody>) -> Option<HeaderValue> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
     match (request.uri().authority(), hosts.next(), hosts.next()) {
         (_, _, Some(_)) => None,
@@ -175,7 +200,7 @@ struct Passage<'a> {
 impl Passage<'_> {
     async fn run(
         &self,
-        request: Request<Incoming>,
+        request: Request<ClientBody>,
         upgrade_request: Option<UpgradeRequest>,
         ticket: &mut Ticket,
     ) -> Outcome {
@@ -195,7 +220,10 @@ impl Passage<'_> {
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
         self.route.options.request_headers.set(Stage::AfterLogin, &mut head.headers);
-        let (request, is_http2) = self.outgoing(head, body, upgrade_request.as_ref())?;
+        let (mut request, is_http2) = self.outgoing(head, body, upgrade_request.as_ref())?;
+        if upload::may_be_empty(&request) {
+            Box::pin(upload::drop_if_empty(&mut request, shared.limits.continuation)).await?;
+        }
         self.route.service.visit();
         let exchange = Exchange {
             target: self.route.target(),
@@ -337,7 +365,7 @@ impl Passage<'_> {
     fn outgoing(
         &self,
         mut head: Parts,
-        body: Incoming,
+        body: ClientBody,
         upgrade_request: Option<&UpgradeRequest>,
     ) -> Result<(Request<Upload>, bool), StatusCode> {
         let options = &self.route.source.options;
@@ -394,7 +422,7 @@ impl Passage<'_> {
 }
 
 /// Says how long the body is, whatever the client has said. `is_http2` is the task's protocol.
-fn set_framing(head: &mut Parts, body: &Incoming, is_http2: bool) {
+fn set_framing(head: &mut Parts, body: &ClientBody, is_http2: bool) {
     let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
     if body.is_end_stream() {
         // Some servers answer these methods with 411 unless they have a length.

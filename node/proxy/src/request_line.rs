@@ -23,7 +23,8 @@ enum Part {
 impl Escaper {
     /// Takes the first piece of a request's head. Returns what replaces it, or `None` if it stays as it is.
     pub fn begin(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
-        let method = piece.iter().take_while(|byte| byte.is_ascii_uppercase()).count();
+        let is_of_method = |byte: &&u8| byte.is_ascii_alphabetic() || **byte == b'-';
+        let method = piece.iter().take_while(is_of_method).count();
         self.part = (method > 0 && piece[method..].starts_with(b" /")).then_some(Part::Path);
         self.escape(piece, method + 1)
     }

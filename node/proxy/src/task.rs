@@ -186,7 +186,13 @@ impl Task {
     pub(crate) fn lease(self: &Arc<Self>) -> Lease {
         self.active.fetch_add(1, SeqCst);
         self.awaited.fetch_add(1, SeqCst);
-        Lease { task: Arc::clone(self), link: None, is_spoiled: false, is_awaited: true }
+        Lease {
+            task: Arc::clone(self),
+            link: None,
+            is_spoiled: false,
+            ends_anyhow: false,
+            is_awaited: true,
+        }
     }
 
     /// Closes connections that have idled. It runs only while the task is in use.
@@ -209,6 +215,8 @@ pub(crate) struct Lease {
     pub(crate) link: Option<Link>,
     /// The connection is reset in any case.
     pub(crate) is_spoiled: bool,
+    /// The response's body is whole however the connection ends.
+    pub(crate) ends_anyhow: bool,
     is_awaited: bool,
 }
 

@@ -1,5 +1,6 @@
 //! Web sockets and other upgrades. *Invariant:* no byte passes before the backend has agreed with status 101.
 
+use crate::client_body::ClientBody;
 use crate::headers::has_item;
 use crate::reply::Content;
 use crate::shared::Connection;
@@ -20,7 +21,7 @@ pub(crate) struct UpgradeRequest {
 
 impl UpgradeRequest {
     /// A request for another version of HTTP is ignored: the requests in such a tunnel would pass no route's guard.
-    pub(crate) fn of(request: &mut Request<Incoming>) -> Option<Self> {
+    pub(crate) fn of(request: &mut Request<ClientBody>) -> Option<Self> {
         let protocol = request.headers().get(header::UPGRADE)?.clone();
         let name = protocol.to_str().ok()?.to_ascii_lowercase();
         let is_allowed = request.version() == Version::HTTP_11

@@ -1,9 +1,10 @@
 //! The body of a request on its way to a backend.
 
 use crate::activity::Activity;
+use crate::client_body::ClientBody;
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::{Request, StatusCode};
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::{Method, Request, StatusCode, header};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -31,9 +32,11 @@ pub(crate) struct Rules {
 }
 
 struct Flow {
-    body: Incoming,
+    body: ClientBody,
     /// Nothing is read before this has ended.
     consent: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// What [`drop_if_empty`] has read.
+    first: Option<Bytes>,
     rules: Rules,
     bytes: u64,
     timer: Option<Pin<Box<Sleep>>>,
@@ -42,11 +45,20 @@ struct Flow {
 }
 
 impl Upload {
-    pub(crate) fn new(body: Incoming, rules: Rules, activity: &Arc<Activity>) -> Self {
+    pub(crate) fn new(body: ClientBody, rules: Rules, activity: &Arc<Activity>) -> Self {
         Self((!body.is_end_stream()).then(|| {
             let progress = Arc::default();
             let activity = Arc::clone(activity);
-            Box::new(Flow { body, consent: None, rules, bytes: 0, timer: None, progress, activity })
+            Box::new(Flow {
+                body,
+                consent: None,
+                first: None,
+                rules,
+                bytes: 0,
+                timer: None,
+                progress,
+                activity,
+            })
         }))
     }
 
@@ -72,8 +84,42 @@ pub(crate) fn await_consent(request: &mut Request<Upload>, patience: Duration) {
     });
 }
 
+/// Whether a request of HTTP/2 would go on in chunks, although its method seldom has a body. Some clients end every
+/// stream with an empty frame, and many servers refuse a `GET` in chunks, or take the last chunk for the next request.
+pub(crate) fn may_be_empty(request: &Request<Upload>) -> bool {
+    request.body().0.as_ref().is_some_and(|flow| flow.rules.is_http2)
+        && !matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH)
+        && request.headers().contains_key(header::TRANSFER_ENCODING)
+}
+
+/// Takes the body away if it ends within `patience` without a byte. The error is the status for a broken body.
+pub(crate) async fn drop_if_empty(
+    request: &mut Request<Upload>,
+    patience: Duration,
+) -> Result<(), StatusCode> {
+    let Some(flow) = &mut request.body_mut().0 else { return Ok(()) };
+    let first_bytes = std::future::poll_fn(|context| {
+        loop {
+            match ready!(flow.poll_data(context)) {
+                Ok(Some(data)) if data.is_empty() => {}
+                other => return Poll::Ready(other),
+            }
+        }
+    });
+    let Ok(first) = tokio::time::timeout(patience, first_bytes).await else { return Ok(()) };
+    flow.first = first?;
+    if flow.first.is_none() {
+        *request.body_mut() = Upload::default();
+        request.headers_mut().remove(header::TRANSFER_ENCODING);
+    }
+    Ok(())
+}
+
 impl Flow {
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StatusCode>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Ok(Some(first)));
+        }
         if let Some(consent) = &mut self.consent {
             ready!(consent.as_mut().poll(context));
             self.consent = None;
