@@ -244,7 +244,7 @@ fn test(tests: &Tests) -> Result<()> {
 /// Fetches the programs from outside of Debian that the profiles of CI need, and returns the environment in which the
 /// tests find them and `further` ones.
 fn witnesses_for_ci(mut further: Vec<PathBuf>) -> Result<Variables> {
-    further.push(proxy::traefik()?);
+    further.extend(proxy::rivals()?);
     further.push(tools::pebble("pebble")?);
     further.push(tools::pebble("pebble-challtestsrv")?);
     Ok(vec![("PATH", tools::path_with(&further)?.into()), ("SHOAL_RESTIC", tools::restic()?)])

@@ -20,8 +20,7 @@ const BENCH_PACKAGES: &[(&str, &str)] = &[
     ("curl", "curl"),
 ];
 /// From conda-forge: Debian has an old Caddy, and no Traefik.
-const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), TRAEFIK];
-const TRAEFIK: (&str, &str) = ("traefik", "3.7.1");
+const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), ("traefik", "3.7.1")];
 
 /// Installs the judges of the proxy's long tests, and returns the paths of those that Debian does not have.
 pub(crate) fn judges() -> Result<Vec<PathBuf>> {
@@ -29,9 +28,9 @@ pub(crate) fn judges() -> Result<Vec<PathBuf>> {
     GO_JUDGES.iter().map(|(name, package)| tools::go_program(name, package)).collect()
 }
 
-/// The path of Traefik, which judges the routes of its labels.
-pub(crate) fn traefik() -> Result<PathBuf> {
-    rival(TRAEFIK)
+/// The paths of Caddy and Traefik. They judge what the proxy passes on, and Traefik also the routes of its labels.
+pub(crate) fn rivals() -> Result<Vec<PathBuf>> {
+    RIVALS.into_iter().map(rival).collect()
 }
 
 fn rival((name, version): (&str, &str)) -> Result<PathBuf> {
@@ -44,7 +43,7 @@ fn rival((name, version): (&str, &str)) -> Result<PathBuf> {
 
 pub(crate) fn bench(rounds: &[&str]) -> Result<()> {
     install(BENCH_PACKAGES)?;
-    let programs = RIVALS.into_iter().map(rival).collect::<Result<Vec<_>>>()?;
+    let programs = rivals()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-proxy"]);
     run(build.args(["--example", "serve", "--example", "rivals"]))?;
     run(Command::new(example("rivals", "dist")?)

@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod clients;
+mod differential;
 mod floods;
 mod frames;
 mod grpc;
@@ -17,7 +18,9 @@ mod route_options;
 mod site;
 mod slow;
 mod smuggling;
+mod spelling;
 mod streams;
 mod traefik;
 mod traefik_labels;
+mod uploads;
 mod wire;

@@ -226,6 +226,30 @@ fn forward_authentication_decides_and_its_headers_cannot_be_forged() {
 }
 
 #[test]
+fn a_cookie_that_forward_authentication_renews_reaches_the_client() {
+    let guard = Tasks::start(|_, wire| {
+        wire.answer(200, "Set-Cookie: session=new\r\nSet-Cookie: seen=1\r\n", "");
+        Some(())
+    });
+    let tasks = Tasks::start(|head, wire| {
+        (head.target() == "/logout").then(|| wire.answer(200, "Set-Cookie: session=\r\n", ""))
+    });
+    let mut site = Site::new(tasks.port);
+    site.state.services.insert(service(guard.port), backends(guard.port, &[1]));
+    site.route("shop.test", tasks.port, |route| {
+        let path = "/".into();
+        let copy_headers = Vec::new();
+        route.options.forward_auth =
+            Some(ForwardAuth { service: "guard".into(), port: guard.port, path, copy_headers });
+        route.auth_service_id = Some(service(guard.port));
+    });
+    assert_eq!(site.ask(get("/logout")).all("set-cookie"), ["session=new", "seen=1", "session="]);
+    // The old session may be void by now, so the new one also comes with an error.
+    let failed = site.ask(request("POST", "/", ""));
+    assert_eq!((failed.status(), failed.all("set-cookie")), (502, vec!["session=new", "seen=1"]));
+}
+
+#[test]
 fn response_headers_are_set_and_removed() {
     let (mut site, tasks) = Site::echoing();
     site.route("shop.test", tasks.port, |route| {

@@ -2,6 +2,7 @@
 
 use super::target::{Target, first_parts, joined};
 use shoal_proxy::path::{normalize, without_prefix};
+use shoal_proxy::request_line::Escaper;
 use shoal_proxy::router::{Found, Matching, Router, host_name};
 
 pub(super) const TARGET: Target = Target {
@@ -12,6 +13,7 @@ pub(super) const TARGET: Target = Target {
 };
 
 fn run(input: &[u8]) {
+    escape(input);
     let [authority, path] = first_parts(input).map(String::from_utf8_lossy);
     let (Some(host), Some(path)) = (host_name(&authority), normalize(&path)) else { return };
     assert_eq!(host_name(&host).as_ref(), Some(&host), "a second proxy reads the same host");
@@ -76,6 +78,14 @@ fn as_a_task_reads(path: &str, habits: u8) -> Vec<String> {
         }
     }
     segments
+}
+
+/// Takes the input for all that follows `GET /`.
+fn escape(input: &[u8]) {
+    let head = [b"GET /".as_slice(), input].concat();
+    let Some(escaped) = Escaper::default().begin(&head) else { return };
+    let rest = |bytes: &[u8]| Vec::from_iter(bytes[4..].iter().copied().skip_while(|b| *b > b' '));
+    assert_eq!(rest(&escaped), rest(&head), "nothing changes behind the target");
 }
 
 fn seeds() -> Vec<Vec<u8>> {

@@ -1,0 +1,149 @@
+//! Generated requests and answers go through Traefik, Caddy and the proxy.
+//!
+//! Where both rivals show the task or the client the same, the proxy has to show it too, unless `accepted` names the
+//! difference. `SEED` and `CASES` choose other cases.
+
+mod accepted;
+mod cases;
+mod ends;
+mod rivals;
+
+use crate::site::{Site, Tasks};
+use accepted::{ACCEPTED, BY_CHANCE, Difference};
+use cases::{Case, Generator};
+use ends::{NO_STATUS, View};
+use parking_lot::Mutex;
+use shoal_model::route::RouteTls;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const CASES: u64 = 1200;
+/// The rivals have races of their own, so a difference counts only if it shows so often in a row.
+const TRIALS: usize = 3;
+
+#[test]
+fn the_proxy_does_what_traefik_and_caddy_agree_on() {
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let bench = Bench::start();
+    let mut generator = Generator::new(number("SEED", 1));
+    let mut faults = BTreeMap::new();
+    let mut unused = BTreeSet::from_iter(ACCEPTED.iter().map(|(name, _)| *name));
+    for _ in 0..number("CASES", CASES) {
+        let case = generator.case();
+        let mut unexplained = || {
+            let mut differences = bench.differences(&case);
+            differences.retain(|difference| {
+                let entry = ACCEPTED.iter().find(|(_, applies)| applies(&case, difference));
+                entry.map(|(name, _)| unused.remove(name)).is_none()
+            });
+            differences
+        };
+        let mut lasting = unexplained();
+        for _ in 1..TRIALS {
+            let again = if lasting.is_empty() { Vec::new() } else { unexplained() };
+            lasting.retain(|difference| again.contains(difference));
+        }
+        for Difference { aspect, theirs, ours } in lasting {
+            let [theirs, ours] = [theirs, ours].map(|seen| format!("{:.80}", format!("{seen:?}")));
+            faults.insert(format!("{aspect}: the rivals {theirs}, the proxy {ours}"), case.clone());
+        }
+    }
+    let report =
+        String::from_iter(faults.iter().map(|(fault, case)| format!("{fault}\n  {case:?}\n")));
+    assert!(faults.is_empty(), "{report}");
+    unused.retain(|name| !BY_CHANCE.contains(name));
+    let is_usual = ["SEED", "CASES"].iter().all(|name| std::env::var(name).is_err());
+    assert!(unused.is_empty() || !is_usual, "these differences are gone: {unused:?}");
+}
+
+#[test]
+fn the_book_explains_each_accepted_difference() {
+    let page = include_str!("../../../../../docs/reference/proxy.md");
+    for (name, _) in ACCEPTED {
+        assert!(page.contains(&format!("\n| {name} |")), "proxy.md has no row `{name}`");
+    }
+}
+
+/// The exchange in progress. Its number keeps a late request of an earlier one out.
+#[derive(Default)]
+struct Present {
+    number: usize,
+    case: Option<Case>,
+    task_view: View,
+}
+
+struct Bench {
+    rivals: [rivals::Rival; 2],
+    site: Site,
+    present: Arc<Mutex<Present>>,
+}
+
+impl Bench {
+    fn start() -> Self {
+        let present = Arc::new(Mutex::new(Present::default()));
+        let shared = Arc::clone(&present);
+        let tasks = Tasks::start(move |head, wire| {
+            let Some(number) = head.get("case") else {
+                wire.answer(200, "", "");
+                return Some(());
+            };
+            let number: usize = number.parse().unwrap();
+            let case = shared.lock().case.clone()?;
+            let mut head = head.clone();
+            head.headers.retain(|(name, _)| name != "case");
+            ends::serve(&case, &head, wire, |view| {
+                let mut present = shared.lock();
+                if present.number == number {
+                    present.task_view = view;
+                }
+            })
+        });
+        // With a short patience, a busy machine would decide whether a client is told to continue.
+        let mut site = Site::with_args(tasks.port, &["continuation-ms=10000"]);
+        site.route("shop.test", tasks.port, |route| route.options.tls = RouteTls::Off);
+        Self { rivals: rivals::start(site.dir.path(), tasks.port), site, present }
+    }
+
+    fn view(&self, case: &Case, port: u16) -> View {
+        let number = self.present.lock().number + 1;
+        *self.present.lock() = Present { number, case: Some(case.clone()), task_view: View::new() };
+        let mut view = ends::ask(case, number, port).unwrap_or_default();
+        view.append(&mut self.present.lock().task_view);
+        view
+    }
+
+    fn differences(&self, case: &Case) -> Vec<Difference> {
+        let [traefik, caddy] = self.rivals.each_ref().map(|rival| self.view(case, rival.port));
+        let ours = self.view(case, self.site.http);
+        let views = [&traefik, &caddy, &ours];
+        let mut aspects = BTreeSet::from_iter(views.into_iter().flat_map(View::keys));
+        let is_served = |view: &&View| view.contains_key("task method");
+        let has_failed = |view: &&View| {
+            status(view) == NO_STATUS
+                || status(view) == "502"
+                || (status(view).starts_with('4') && !is_served(view))
+        };
+        // If no proxy brings the task's answer, it does not matter how each says so.
+        if views.iter().all(has_failed) {
+            aspects.retain(|aspect| aspect.starts_with("task"));
+        }
+        // All else follows from another status.
+        if !views.iter().all(|view| status(view) == status(&ours) && is_served(view)) {
+            aspects.retain(|aspect| *aspect == "client status");
+        }
+        aspects
+            .into_iter()
+            .filter(|aspect| traefik.get(*aspect) == caddy.get(*aspect))
+            .filter(|aspect| traefik.get(*aspect) != ours.get(*aspect))
+            .map(|aspect| Difference {
+                aspect: aspect.clone(),
+                theirs: traefik.get(aspect).cloned(),
+                ours: ours.get(aspect).cloned(),
+            })
+            .collect()
+    }
+}
+
+fn status(view: &View) -> &str {
+    view.get("client status").map_or(NO_STATUS, String::as_str)
+}
