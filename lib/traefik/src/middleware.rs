@@ -405,7 +405,11 @@ fn settings_of(
     match kind {
         "basicauth" => (&["users", "removeheader"], &["realm"]),
         "ipallowlist" | "ipwhitelist" => (&["sourcerange"], &[]),
-        "forwardauth" => (&["address", "authresponseheaders", "trustforwardheader"], &[]),
+        // All cookies of the authority reach the client, not only the listed ones.
+        "forwardauth" => (
+            &["address", "authresponseheaders", "trustforwardheader", "addauthcookiestoresponse"],
+            &[],
+        ),
         "stripprefix" => (&["prefixes"], &["forceslash"]),
         "buffering" => (
             &["maxrequestbodybytes"],

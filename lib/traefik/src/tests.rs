@@ -327,6 +327,9 @@ fn middlewares_become_options() {
     assert_eq!(options("m.x.buffering.maxRequestBodyBytes=9").body_bytes_max, Some(9));
     let auth = options("m.x.forwardauth.address=http://sso:9091?rd=1").forward_auth.unwrap();
     assert_eq!((&*auth.service, auth.port, &*auth.path), ("sso", 9091, "/?rd=1"));
+    let renewing =
+        "m.x.forwardauth.address=http://sso:1\nm.x.forwardauth.addAuthCookiesToResponse=a";
+    assert!(options(renewing).forward_auth.is_some());
     let headers = options("m.x.headers.stsSeconds=5\nm.x.headers.stsPreload=true").response_headers;
     assert_eq!(headers, [("strict-transport-security".into(), "max-age=5; preload".into())]);
     let redirect = |from, to| {
