@@ -27,7 +27,7 @@ pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
     Ok(DeployOptions {
         plan: flags.plan,
         prune: flags.prune,
-        eager: super::objects::detaches(flags.detach),
+        eager: objects::detaches(flags.detach),
         timeout_ms: timeout.transpose()?.map(|ns| ns.unsigned_abs() / 1_000_000),
         canary: None,
     })
@@ -49,7 +49,7 @@ pub(super) async fn report(
     if flags.plan {
         return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
     }
-    let detach = super::objects::detaches(flags.detach);
+    let detach = objects::detaches(flags.detach);
     follow(client, stack, &deployed, detach, flags.quiet).await
 }
 
