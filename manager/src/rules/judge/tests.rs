@@ -266,6 +266,13 @@ fn a_failing_route_raises_an_alarm_within_half_a_minute_and_ends_it_when_it_is_m
 }
 
 #[test]
+fn good_probes_do_not_lower_the_degree_of_an_alarm() {
+    let alarms = alarms(ALL_BUT_FRONT_PAGE, &[Load { per_second: 1.0, ..CROWD }], 0);
+    let first = alarms.iter().flatten().next();
+    assert_eq!(first, Some(&Degree::Most), "{alarms:?}");
+}
+
+#[test]
 fn an_alarm_lasts_while_the_only_client_still_fails_on_several_paths() {
     let half_mended: Program =
         |path, second| Some(if second < 40 || path != FRONT_PAGE { 1.0 } else { 0.0 });

@@ -107,7 +107,9 @@ impl Watch {
             && failed_share(all.probes) >= USUAL_SHARE
             && !is_well(latest.probes)
             && !serves_other_paths(&all);
-        let share = failed_share(latest.visitors().plus(latest.probes));
+        // Probes of a front page that works must not make light of what visitors meet.
+        let share =
+            failed_share(latest.visitors().plus(latest.probes)).max(failed_share(all.visitors()));
         let degree = if share > 0.5 { Degree::Most } else { Degree::Many };
         // The rest of an earlier fault must not make one bad path look like many.
         let is_one_path = latest.probes.failed == 0
