@@ -55,6 +55,7 @@ going_back() {
     # The worker and the scheduled job follow `web`. The database does not, and the new guard stays.
     DB=2 GUARD=,allow=192.0.2.0/24 fail bad
     says 'rolled back, because shop_web has failed' 'new version: shop_db (it has data' 'shoal stack rollback shop'
+    says 'has data, and restarts while'
     is 'V=1 V=1 V=1 V=2' versions
     soon is 403 get -o /dev/null -w '%{http_code}' http://127.0.0.1/
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.

@@ -6,11 +6,12 @@ use crate::rules::crashes::Crashes;
 use crate::rules::progress;
 use crate::store::State;
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
+use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
     CanaryStage, Condition, Dependency, Fate, Member, Role, Stack, StackService, Stage,
 };
 use shoal_model::{Service, ServiceId, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a deployment waits for a job that keeps failing, or for a canary that does not become ready, unless the
@@ -186,4 +187,49 @@ pub(crate) fn note_restarts(
     stack
         .due_restarts
         .extend(followers.map(|service| (service.id, service.spec.task.force_update)));
+}
+
+/// Warns of each service with data that is restarted while services which may roll back don't wait for it. A program that
+/// needs its database to start would crash meanwhile, and take a good deployment back.
+///
+/// The deployment turns the state `before` into `after`. Each of the `services` comes after those that it depends on.
+pub(crate) fn race_warnings(
+    services: &[&StackService],
+    before: &State,
+    after: &State,
+) -> Vec<String> {
+    let with_new_tasks = services.iter().filter_map(|service| {
+        let old = before.service_by_name(&service.spec.name)?;
+        after.service_by_name(&service.spec.name).filter(|new| new.spec.task != old.spec.task)
+    });
+    let (with_data, others): (Vec<_>, Vec<_>) = with_new_tasks
+        .filter(|service| service.spec.job.is_none())
+        .partition(|service| service.spec.task.writes_data());
+    let warnings = with_data.iter().filter_map(|database| {
+        let name = database.spec.name.as_str();
+        let waiting = dependents(services, name);
+        let racing = others.iter().find(|other| {
+            other.update_config().failure_action == FailureAction::Rollback
+                && !waiting.contains(other.spec.name.as_str())
+        })?;
+        Some(format!(
+            "`{name}` has data, and restarts while `{}` is updated. If that can't start without it, the deployment is \
+             rolled back: `depends_on` with `condition: service_healthy` makes it wait",
+            racing.spec.name
+        ))
+    });
+    warnings.collect()
+}
+
+/// The names of the services that wait for the service `name`, directly or not.
+fn dependents<'a>(services: &[&'a StackService], name: &str) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::<&str>::new();
+    for &service in services {
+        let leads_there =
+            |on: &Dependency| on.service == name || found.contains(on.service.as_str());
+        if service.dependencies.iter().any(leads_there) {
+            found.insert(service.spec.name.as_str());
+        }
+    }
+    found
 }
