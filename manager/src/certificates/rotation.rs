@@ -2,10 +2,11 @@
 
 use super::authority::{disowns, is_final, words};
 use super::objects::write;
-use super::settings::{issuers_write, roots};
+use super::settings::issuers_write;
 use super::web::Web;
 use crate::context::Context;
 use crate::netfeed::is_ingress_node;
+use crate::providers::roots;
 use crate::rules::Failure;
 use crate::store::State;
 use instant_acme::Error;

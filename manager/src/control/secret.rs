@@ -65,6 +65,8 @@ impl Handler for RemoveSecret {
                 secret.spec.name
             )));
         }
+        let is_needed =
+            |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;
         let mut floating = call.state.entrance().into_iter().flat_map(|found| &found.floating);
         let user = floating
             .find(|(_, user)| !user.is_removed && user.mover.secret().is_some_and(is_needed));

@@ -50,7 +50,13 @@ pub(super) struct Wire {
 impl Wire {
     pub(super) fn open(address: IpAddr, link: &Link) -> Result<Self, FloatingError> {
         let socket = if address.is_ipv4() { arp_socket(link) } else { discovery_socket(link) };
-        let socket = socket.and_then(AsyncFd::new);
+        let socket = socket.and_then(|socket| {
+            // SAFETY: a `Socket` owns its descriptor, which stays open under the same number until it is dropped.
+            let watched = unsafe {
+                AsyncFd::register_with_interest(socket, Interest::READABLE | Interest::WRITABLE)
+            };
+            watched.map_err(|err| err.into_parts().1)
+        });
         let socket =
             socket.map_err(|err| FloatingError::Socket { link: link.name.clone(), err })?;
         Ok(Self { socket, address, link: link.name.clone(), index: link.index, mac: link.mac })

@@ -68,12 +68,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Images(args) => on_image(client, ImageCommand::Ls(args)).await,
         Command::Rmi(args) => on_image(client, ImageCommand::Rm(args)).await,
         Command::Image(command) => on_image(client, command).await,
-        Command::Builder(BuilderCommand::Build(args)) => build(client, &args).await,
-        Command::Builder(BuilderCommand::Prune { all, keep_storage, args }) => {
-            let keep_bytes =
-                crate::spec::resources::bytes("--keep-storage", keep_storage.as_deref())?;
-            prune(client, &[Unused::BuildCache { all, keep_bytes }], args).await
-        }
+        Command::Builder(command) => on_builder(client, command).await,
         Command::Search(args) => image::search(client, args).await,
         Command::Registry(command) => remote::dispatch(client, command).await,
         Command::Login(args) => registry::login(client, args).await,
@@ -100,6 +95,17 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         | Command::SocketKeeper { .. }
         | Command::Streams { .. } => {
             Err(CliError::Usage("this command does not talk to a daemon".to_owned()))
+        }
+    }
+}
+
+async fn on_builder(client: &Client, command: BuilderCommand) -> Result<()> {
+    match command {
+        BuilderCommand::Build(args) => build(client, &args).await,
+        BuilderCommand::Prune { all, keep_storage, args } => {
+            let keep_bytes =
+                crate::spec::resources::bytes("--keep-storage", keep_storage.as_deref())?;
+            prune(client, &[Unused::BuildCache { all, keep_bytes }], args).await
         }
     }
 }
