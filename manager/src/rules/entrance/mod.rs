@@ -44,6 +44,6 @@ pub(crate) fn write(state: &State, entrance: Entrance) -> Option<StoreAction> {
     };
     let is_new = entrance.meta.version == Version(0);
     let object = Object::Entrance(Box::new(entrance));
-    (!is_same)
-        .then(|| if is_new { StoreAction::Create(object) } else { StoreAction::Update(object) })
+    let write = if is_new { StoreAction::Create(object) } else { StoreAction::Update(object) };
+    (!is_same).then_some(write)
 }

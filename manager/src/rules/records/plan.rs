@@ -93,7 +93,7 @@ pub(crate) fn plan(name: &DnsName, goal: &Goal, found: &Found) -> Plan {
     let claimed_after = &lasting | &published;
     Plan {
         add: missing.into_iter().map(record_of).collect(),
-        remove: wrong.iter().filter(|old| !is_kept(*old)).map(|old| old.data.clone()).collect(),
+        remove: wrong.iter().filter(|old| !is_kept(old)).map(|old| old.data.clone()).collect(),
         claimed_before: &claimed_after | &present,
         claimed_after,
         replaced: lives(&(&name.published - &present), &wrong, goal.ttl),
