@@ -24,8 +24,9 @@ use tokio::time::timeout;
 
 /// A probe that has no answer by then has failed.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long the body is read, so that the task does not log a broken connection.
-const BODY_TIMEOUT: Duration = Duration::from_millis(50);
+/// The body is read, so that the task does not log a broken connection. These bound that for a stream or a download.
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Why a probe has got no status.
 pub(crate) enum Failure {
@@ -70,11 +71,16 @@ pub(crate) async fn send(
     let status = response.status();
     let mut body = response.into_body();
     let reading = async {
-        while let Some(Ok(_)) =
-            std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-        {}
+        let mut bytes = 0;
+        while bytes < BODY_BYTES_MAX
+            && let Some(Ok(frame)) =
+                std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        {
+            bytes += frame.data_ref().map_or(0, |data| data.len());
+        }
+        bytes < BODY_BYTES_MAX
     };
-    if timeout(BODY_TIMEOUT, link.driving(reading)).await.is_ok() {
+    if matches!(timeout(BODY_TIMEOUT, link.driving(reading)).await, Ok(true)) {
         link.close_gently();
     }
     Ok(status)
