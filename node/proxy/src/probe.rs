@@ -20,7 +20,7 @@ use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// A probe that has no answer by then has failed.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,9 +37,16 @@ pub(crate) enum Failure {
     Closed,
 }
 
-/// Sends a probe to each task, one after the other, and counts it in the task's meter.
-pub(crate) async fn send_all(route: &Route, targets: Vec<(Arc<Task>, Arc<Meter>)>) {
-    for (task, meter) in targets {
+/// Sends a probe to each task, one after the other with a `pause` between, and counts it in the task's meter.
+pub(crate) async fn send_all(
+    route: &Route,
+    targets: Vec<(Arc<Task>, Arc<Meter>)>,
+    pause: Duration,
+) {
+    for (index, (task, meter)) in targets.into_iter().enumerate() {
+        if index > 0 && !pause.is_zero() {
+            sleep(pause).await;
+        }
         let Some(request) = request(route) else { return };
         // The lease keeps the task from being stopped under the probe.
         let _lease = task.lease();

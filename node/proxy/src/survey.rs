@@ -12,8 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The probes that one survey sends to a route, or to each version.
-const PROBES_PER_SURVEY: usize = 4;
+/// The probes that one survey sends to each version. A route gets one.
+const PROBES_PER_VERSION: usize = 4;
+/// Orders for probes that come less often than this are in no hurry.
+const HURRIED_WITHIN: Duration = Duration::from_secs(1);
+/// Their probes are then this far apart. A program that limits the rate of each client would refuse a burst, and seem to fail.
+const UNHURRIED_PAUSE: Duration = Duration::from_millis(400);
 /// Counts that nobody has fetched for so long were ordered by a leader that is gone.
 const LAPSE: Duration = Duration::from_secs(10);
 
@@ -25,6 +29,8 @@ pub(crate) struct Surveys {
     services: BTreeMap<ServiceId, (u64, Versions<Arc<Meter>>)>,
     /// A service has one probe at a time, so probes slow down with it and can't overload it.
     probing: BTreeMap<ServiceId, JoinHandle<()>>,
+    /// When probes of each service's versions were last ordered, if that was lately.
+    ordered_at: BTreeMap<ServiceId, Instant>,
     /// Moves on with each survey, so that probes reach all tasks in turn.
     turn: usize,
 }
@@ -40,6 +46,7 @@ impl Surveys {
             survey.services.get(id).is_some_and(|comparison| comparison.serial == *serial)
         });
         self.probing.retain(|_, probes| !probes.is_finished());
+        self.ordered_at.retain(|_, at| at.elapsed() < LAPSE);
         self.turn = self.turn.wrapping_add(1);
         let mut answer = SurveyAnswer::default();
         for (id, comparison) in &survey.services {
@@ -55,8 +62,8 @@ impl Surveys {
             let Some(route) = table.route_of(key) else { continue };
             route.meter.attach(&meter);
             if *is_probed && route.front.are_probes_telling() {
-                let tasks = self.in_turn(&route.service.tasks());
-                self.probe(route, tasks.into_iter().map(|task| (task, meter.clone())).collect());
+                let task = self.in_turn(&route.service.tasks()).into_iter().next();
+                self.probe(route, Vec::from_iter(task.map(|task| (task, meter))), Duration::ZERO);
             }
         }
         answer
@@ -81,7 +88,10 @@ impl Surveys {
                 let pairs = self.in_turn(&tasks.new).into_iter().zip(self.in_turn(&tasks.old));
                 let targets = pairs
                     .flat_map(|(new, old)| [(new, meters.new.clone()), (old, meters.old.clone())]);
-                self.probe(route, targets.collect());
+                let earlier = self.ordered_at.insert(id, Instant::now());
+                let is_hurried = earlier.is_none_or(|at| at.elapsed() < HURRIED_WITHIN);
+                let pause = if is_hurried { Duration::ZERO } else { UNHURRIED_PAUSE };
+                self.probe(route, targets.collect(), pause);
             }
         }
         Compared {
@@ -94,13 +104,18 @@ impl Surveys {
     /// The tasks that get the probes of this survey.
     fn in_turn(&self, tasks: &[Arc<Task>]) -> Vec<Arc<Task>> {
         let first = self.turn.checked_rem(tasks.len()).unwrap_or(0);
-        tasks.iter().cycle().skip(first).take(PROBES_PER_SURVEY).cloned().collect()
+        tasks.iter().cycle().skip(first).take(PROBES_PER_VERSION).cloned().collect()
     }
 
-    fn probe(&mut self, route: &Arc<Route>, targets: Vec<(Arc<Task>, Arc<Meter>)>) {
+    fn probe(
+        &mut self,
+        route: &Arc<Route>,
+        targets: Vec<(Arc<Task>, Arc<Meter>)>,
+        pause: Duration,
+    ) {
         let route = Arc::clone(route);
         self.probing.entry(route.source.service_id).or_insert_with(|| {
-            shoal_spawn::spawn(async move { probe::send_all(&route, targets).await })
+            shoal_spawn::spawn(async move { probe::send_all(&route, targets, pause).await })
         });
     }
 }

@@ -388,7 +388,14 @@ fn count(
     };
     let new_part = f64::from(site.percent) / 100.0;
     let mut tally = |program, share: f64| {
-        tally(program, site.loads, step.mul_f64(part * share), is_probed, now, dice)
+        tally(
+            program,
+            site.loads,
+            step.mul_f64(part * share),
+            if is_probed { 4 } else { 0 },
+            now,
+            dice,
+        )
     };
     Versions { old: tally(site.old, 1.0 - new_part), new: tally(site.new, new_part) }
 }
@@ -401,7 +408,7 @@ fn alarms(program: Program, loads: &[Load], seed: u64) -> Vec<Option<Degree>> {
     let mut look = |second: u64| {
         let now = Duration::from_secs(second);
         let is_probed = second.is_multiple_of(2) && watch.wants_probes(now);
-        watch.add(&tally(program, loads, step, is_probed, now, &mut dice), now + step);
+        watch.add(&tally(program, loads, step, u8::from(is_probed), now, &mut dice), now + step);
         watch.assess(now + step)
     };
     (0..120).map(&mut look).collect()
@@ -412,7 +419,7 @@ fn tally(
     program: Program,
     loads: &[Load],
     span: Duration,
-    is_probed: bool,
+    probes: u8,
     now: Duration,
     dice: &mut Dice,
 ) -> Tally {
@@ -433,9 +440,7 @@ fn tally(
             left += dice.roll().ln();
         }
     }
-    if is_probed {
-        tally.probes = (0..4).map(|_| ask(FRONT_PAGE, dice)).sum();
-    }
+    tally.probes = (0..probes).map(|_| ask(FRONT_PAGE, dice)).sum();
     tally
 }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// Fewer failures of visitors within the window raise an alarm only if they are most of them, and probes fail too.
 const FAILURES_MIN: u64 = 5;
-/// So many failed probes confirm what visitors see.
-const FAILED_PROBES_MIN: u64 = 2;
+/// So many failed probes confirm what visitors see, and so many good ones in a row withdraw that.
+const PROBES_MIN: u64 = 2;
 /// Below this share of failures, an alarm ends.
 const USUAL_SHARE: f64 = 0.1;
 /// An alarm begins, and ends, once its cause has been there, or gone, for this long.
@@ -103,9 +103,9 @@ impl Watch {
         let goes_on = self.is_raised && without_each(&all.paths).all(|rest| self.is_large(rest));
         let is_widespread = goes_on || views(&all).all(|view| self.is_large(view));
         let is_confirmed = (self.is_raised || self.is_suspect(&all, now))
-            && all.probes.failed >= FAILED_PROBES_MIN
+            && all.probes.failed >= PROBES_MIN
             && failed_share(all.probes) >= USUAL_SHARE
-            && !is_well(latest.probes)
+            && (latest.probes.served < PROBES_MIN || latest.probes.failed > 0)
             && !serves_other_paths(&all);
         // Probes of a front page that works must not make light of what visitors meet.
         let share =
