@@ -47,6 +47,7 @@ mod invocation;
 mod json;
 mod local_time;
 mod machine;
+mod membership;
 mod program;
 mod render;
 mod repository;

@@ -140,12 +140,12 @@ async fn resolved(client: &Client, name: &str) -> Result<String> {
 }
 
 async fn own_id(client: &Client) -> Result<Option<String>> {
-    Ok(Some(super::swarm::membership(client).await?.node_id).filter(|id| !id.is_empty()))
+    Ok(Some(crate::membership::membership(client).await?.node_id).filter(|id| !id.is_empty()))
 }
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let mut nodes: Vec<Node> = filtered(client.get(&["nodes"]), &args.filters)?.json().await?;
-    let swarm = super::swarm::membership(client).await?;
+    let swarm = crate::membership::membership(client).await?;
     nodes.sort_by_key(|node| render::human::natural_order(&node.description.hostname));
     let mut rows: Vec<Row> = list::rows(nodes.iter().map(|node| row(node, &swarm)));
     let style = style(&args, "nodesFormat", "ID").with_raw(RAW);

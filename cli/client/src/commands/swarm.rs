@@ -7,11 +7,11 @@ use crate::args::groups::{SwarmCommand, SwarmGroup};
 use crate::client::Client;
 use crate::commands::{authority, backup, print};
 use crate::error::{CliError, Result};
+use crate::membership::membership;
 use crate::spec::{parse, settings};
 use shoal_wire::docker::labels::{Form, SECONDS};
 use shoal_wire::docker::node;
 use shoal_wire::docker::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec};
-use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::docker::value::Sensitive;
 use shoal_wire::v1::cluster::{self as v1, RotateTokenQuery, TokenState};
 
@@ -95,25 +95,6 @@ pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     let manager = membership(client).await?.control_available;
     let kind = if manager { "manager" } else { "worker" };
     print(&format!("This node joined {role} as a {kind}.\n"))
-}
-
-/// The cluster's section of `info`.
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Info {
-    #[serde(default)]
-    swarm: SwarmInfo,
-}
-
-/// This node's place in its cluster.
-pub(crate) async fn membership(client: &Client) -> Result<SwarmInfo> {
-    Ok(client.get(&["info"]).json::<Info>().await?.swarm)
-}
-
-/// Whether the daemon is a manager of 0.1.0. Every later one tells the feature level of its cluster.
-pub(crate) async fn is_old_manager(client: &Client) -> Result<bool> {
-    let own = membership(client).await?;
-    Ok(own.control_available && own.nodes.is_some() && own.feature_level.is_none())
 }
 
 const fn role_word(role: Role) -> &'static str {

@@ -4,8 +4,9 @@ use super::follow::{self, how_to_cancel, interruptible, new_id};
 use crate::archive;
 use crate::args::volume::{BackupsArgs, ChoiceFlags, FetchArgs, Prefer, RestoreArgs};
 use crate::client::{Client, protocol};
-use crate::commands::{print, swarm};
+use crate::commands::print;
 use crate::error::{CliError, Result};
+use crate::membership::is_old_manager;
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, volumes};
 use crate::spec::parse;
@@ -43,7 +44,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
         volume: args.volume.clone(),
         node: args.node.clone(),
     };
-    let is_old = swarm::is_old_manager(client).await?;
+    let is_old = is_old_manager(client).await?;
     if is_old && query.from.is_none() {
         return Err(CliError::refused(
             "the daemon is too old to find the volume's repository: upgrade it, or name the repository with --from",

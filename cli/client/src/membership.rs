@@ -1,0 +1,24 @@
+//! What a daemon says about its place in a cluster.
+
+use crate::client::Client;
+use crate::error::Result;
+use shoal_wire::docker::system::SwarmInfo;
+
+/// The cluster's section of `info`.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Info {
+    #[serde(default)]
+    swarm: SwarmInfo,
+}
+
+/// This node's place in its cluster.
+pub(crate) async fn membership(client: &Client) -> Result<SwarmInfo> {
+    Ok(client.get(&["info"]).json::<Info>().await?.swarm)
+}
+
+/// Whether the daemon is a manager of 0.1.0. Every later one tells the feature level of its cluster.
+pub(crate) async fn is_old_manager(client: &Client) -> Result<bool> {
+    let own = membership(client).await?;
+    Ok(own.control_available && own.nodes.is_some() && own.feature_level.is_none())
+}
