@@ -36,7 +36,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-transport", &["shoal-http", "shoal-model"]),
     ("shoal-overlay-net", &["shoal-model"]),
     ("shoal-proxy", &["shoal-model"]),
-    ("shoal-traefik", &["shoal-model"]),
+    ("shoal-traefik", &["shoal-model", "shoal-units"]),
     (
         "shoal-manager",
         &["shoal-http", "shoal-scheduler", "shoal-traefik", "shoal-transport", "shoal-model"],

@@ -1,3 +1,5 @@
+//! The plan of a name, on examples and on generated records.
+
 use super::*;
 use proptest::prelude::*;
 
