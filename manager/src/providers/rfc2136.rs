@@ -12,7 +12,7 @@ use crate::consensus::WallClock;
 use ring::hmac;
 use shoal_model::Timestamp;
 use shoal_model::certificate::TsigAlgorithm;
-use shoal_model::dns_record::Record;
+use shoal_model::dns_record::{Record, RecordData};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,8 +94,11 @@ impl Server {
         name: &str,
         edit: Edit<'_>,
     ) -> Result<(), ProviderError> {
-        let removed =
-            edit.remove.iter().map(|data| wire_record(name, CLASS_NONE, Duration::ZERO, data));
+        // Knot ignores a record that it has already, even if its life differs. So such an address is removed first.
+        let renewed = edit.add.iter().map(|new| &new.data);
+        let renewed = renewed.filter(|data| matches!(data, RecordData::Address(_)));
+        let removed = edit.remove.iter().chain(renewed);
+        let removed = removed.map(|data| wire_record(name, CLASS_NONE, Duration::ZERO, data));
         let added = edit.add.iter().map(|new| wire_record(name, CLASS_IN, new.ttl, &new.data));
         let changes: io::Result<Vec<_>> = removed.chain(added).collect();
         let changes = changes.map_err(|err| self.unavailable(&err))?;
