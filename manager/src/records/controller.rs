@@ -37,7 +37,7 @@ pub(crate) struct RecordController {
     attempts: Jobs<DnsNameId, Result<(), Setback>>,
     /// The last attempt at each name in this term.
     tried: BTreeMap<DnsNameId, Tried>,
-    /// The names that have not been looked at since the provider or its token has changed.
+    /// The names whose last look may no longer hold, as after a change of the provider or its token.
     doubted: BTreeSet<DnsNameId>,
     next_review: Instant,
 }
@@ -88,6 +88,11 @@ impl Reconciler for RecordController {
                 self.doubted = state.dns_names().map(|name| name.id).collect();
             }
             Some(Outdated::Schedule) | None => {}
+        }
+        if may_lead_wildcard_here(change) {
+            let is_covered = |name: &DnsName| matches!(name.obstacle, Some(Obstacle::Wildcard(_)));
+            let covered = state.dns_names().filter(|name| is_covered(name));
+            self.doubted.extend(covered.map(|name| name.id));
         }
         if let (Some(Entity::DnsName(old)), Some(Entity::DnsName(new))) =
             (&change.before, &change.after)
@@ -144,6 +149,19 @@ fn outdated_by(change: &Change, state: &State) -> Option<Outdated> {
         (.., Entity::Secret(secret)) if is_token(&secret.spec.name) => Some(Outdated::Provider),
         (.., Entity::DnsName(_)) => Some(Outdated::Schedule),
         _ => None,
+    }
+}
+
+/// Whether a wildcard that has served names elsewhere may now count as leading to this cluster.
+fn may_lead_wildcard_here(change: &Change) -> bool {
+    match (&change.before, &change.after) {
+        (Some(Entity::Entrance(old)), Some(Entity::Entrance(new))) => {
+            old.addresses != new.addresses || !old.floating.keys().eq(new.floating.keys())
+        }
+        (Some(Entity::DnsName(old)), Some(Entity::DnsName(new))) => {
+            new.name.starts_with("*.") && old.obstacle.is_some() && new.obstacle.is_none()
+        }
+        _ => false,
     }
 }
 
