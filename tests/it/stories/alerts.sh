@@ -312,7 +312,7 @@ records() {
     name_server example.org
     use_provider rfc2136 "$address"
     shoal ingress address manager1 "$address"
-    shoal svc create -d --name shop --route host=old.example.org,port=80,tls=off --replicas 0 --no-resolve-image busybox true
+    shoal svc create -d --name shop --route old.example.org:80,tls=off --replicas 0 --no-resolve-image busybox true
     shoal ingress dns enable
     began dns_name_taken cluster
     shoal ingress dns adopt old.example.org

@@ -73,7 +73,7 @@ follows() {
   use_provider rfc2136 "$world"
   for node in $managers; do all+=("$(address "$node")"); shoal ingress address "$node" "${all[-1]}"; done
   shoal ingress dns enable --ttl ${ttl}s
-  shoal svc update -d --route-add host=shop.example.org,port=8080,tls=off shop
+  shoal svc update -d --route-add shop.example.org:8080,tls=off shop
   soon is "${all[*]}" published shop.example.org
   soon all_answer
   is hello visit
@@ -81,8 +81,8 @@ follows() {
   old=$(leader)
   for node in $managers; do [ "$node" = "$old" ] || rest+=("$node"); done
   use "${rest[0]}"
-  host kill "$old"
   begun=${EPOCHREALTIME/./}
+  host kill "$old"
   soon all_answer
   took=$(((${EPOCHREALTIME/./} - begun) / 1000))
   echo "every address answered again $took ms after the leader's death, with records of $ttl s" >&2
