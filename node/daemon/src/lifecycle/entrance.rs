@@ -3,7 +3,7 @@
 use super::state::Member;
 use shoal_model::control::request::LeaveForShutdown;
 use shoal_model::control::{ControlRequest, Response as _};
-use shoal_model::entrance::LeaveProgress;
+use shoal_model::entrance::{Awaited, LeaveProgress};
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
 use shoal_transport::{Expect, call};
@@ -27,7 +27,7 @@ pub(super) async fn leave(member: &Member) {
         match timeout(SILENCE_MAX, ask(member)).await.ok().flatten() {
             Some(LeaveProgress::Waiting { awaited, time_left }) => {
                 answered_at = Some(Instant::now());
-                if logged.replace(awaited) != Some(awaited) {
+                if awaited != Awaited::Checks && logged.replace(awaited) != Some(awaited) {
                     let seconds_max = time_left.as_secs();
                     tracing::info!(%awaited, seconds_max, "waiting until visitors go to other nodes");
                 }
