@@ -3,6 +3,7 @@
 use crate::full_disk::{fill, fill_rest, inside, on_small_disk};
 use crate::harness::{TestCluster, docker_program, shoal_program, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
+use nix::sys::signal::Signal;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -204,7 +205,12 @@ fn root_a_load_balancer_hears_which_nodes_are_in_service() {
 
 #[test]
 fn root_no_new_connection_fails_while_each_ingress_node_leaves_and_reboots() {
-    https(3, 1, "in_service reboots");
+    https(3, 1, "in_service visitors reboots");
+}
+
+#[test]
+fn root_no_new_connection_to_a_floating_address_fails_while_each_ingress_node_reboots() {
+    https(3, 1, "in_service visitors floating reboots");
 }
 
 #[test]
@@ -275,7 +281,8 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
     match action {
         "kill" => test.cluster_mut().host_mut(host).unwrap().kill().await.unwrap(),
         "reboot" => test.cluster_mut().reboot(host).await.unwrap(),
-        "shutdown" => test.cluster_mut().host_mut(host).unwrap().shut_down().await.unwrap(),
+        // The shutdown only begins. The daemon's socket closes when it has stopped the containers.
+        "shutdown" => test.cluster().host(host).unwrap().signal_daemon(Signal::SIGPWR).unwrap(),
         "restart" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();

@@ -43,7 +43,7 @@ balancer() {
     is 200 code --haproxy-protocol "$scheme://${address[manager1]}$READY"
   done
   shoal swarm update --trusted-proxy none --proxy-protocol=false
-  soon is 'true true true' shoal ingress inspect -f '{{range .Nodes}}{{.Balanced}} {{end}}'
+  soon all_are Balanced
 
   # A node that has left still serves, and the last one stays.
   has 'waiting for the load balancer' shoal ingress leave manager2
@@ -66,33 +66,47 @@ balancer() {
   soon is '200 200 000' checks
 }
 
-# The calls of `shoal machine reboot` for two managers, and a plain shutdown of the third.
+# shellcheck disable=SC2329 # Another function runs it by its name.
+all_are() { is 'true true true' shoal ingress inspect -f "{{range .Nodes}}{{.$1}} {{end}}"; }
+# The calls of `shoal machine reboot` for one manager, and a plain shutdown of the next.
 reboots() {
-  local floating=${address[worker1]%.*}.200
-  name_server example.org
-  shoal cert config --dns-server "${address[worker1]}:5353" --dns-key shoal:tsig
-  for node in manager1 manager2 manager3; do shoal ingress address $node "${address[$node]}"; done
-  shoal ingress update --balancer-delay 2s
-  shoal ingress dns enable --ttl 2s
-  shoal ingress floating add "$floating"
-  soon is 3 lines lookup shop.example.org A
-  soon is '200 200 200' checks
-  background visits python3 "${0%/*}/new_connections.py" $$ "${address[worker1]}" "$floating" \
-    "${address[manager1]}" "${address[manager2]}" "${address[manager3]}"
-  soon is 'true true true' shoal ingress inspect -f '{{range .Nodes}}{{.Balanced}} {{end}}'
-  # shellcheck disable=SC2329 # Another function runs it by its name.
-  has_restarted() { has Ready docker node ls -f "name=$1" && is 'true true true' shoal ingress inspect -f '{{range .Nodes}}{{.Settled}} {{end}}'; }
+  local node
   for node in manager1 manager2 manager3; do
     if [ $node = manager1 ]; then use manager2; else use manager1; fi
     [ $node = manager2 ] || shoal ingress leave $node
     host shutdown $node
+    soon refused 'cannot connect' on $node shoal info
     host reboot $node
-    soon has_restarted $node
+    soon all_are Settled
   done
+}
+
+# Visitors come by DNS and through a load balancer, until the story ends.
+visitors() {
+  name_server example.org
+  shoal cert config --dns-server "${address[worker1]}:5353" --dns-key shoal:tsig --dns-wait 0s
+  for node in manager1 manager2 manager3; do shoal ingress address $node "${address[$node]}"; done
+  shoal ingress update --balancer-delay 2s
+  shoal ingress dns enable --ttl 2s
+  soon is 3 lines lookup shop.example.org A
+  soon is '200 200 200' checks
+  background visits python3 "${0%/*}/new_connections.py" $$ "${address[worker1]}" \
+    "${address[manager1]}" "${address[manager2]}" "${address[manager3]}"
+  soon all_are Balanced
+}
+
+# The records then name only the floating address.
+floating() {
+  shoal ingress floating add "${address[worker1]%.*}.200"
+  soon grep -q " dns ${address[worker1]%.*}.200 " visits.log
+}
+
+lossless() {
   touch enough
   wait "${started[-1]}"
-  for way in dns floating balancer; do [ "$(grep -c " $way .* 200$" visits.log)" -gt 20 ]; done
+  for way in dns balancer; do [ "$(grep -c " $way .* 200$" visits.log)" -gt 20 ]; done
   no_match -v ' 200$' visits.log
 }
 
 for part; do $part; done
+[ ! -e visits.log ] || lossless

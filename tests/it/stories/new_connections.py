@@ -1,7 +1,7 @@
-"""new_connections.py PARENT NAME_SERVER FLOATING NODE…: opens new connections to shop.example.org, in each way to a cluster.
+"""new_connections.py PARENT NAME_SERVER NODE…: opens new connections to shop.example.org, in each way to a cluster.
 
-* `dns` visits every address of the last answer of NAME_SERVER, and keeps that answer for all of its life.
-* `floating` visits the address FLOATING.
+* `dns` visits every address of the last answer of NAME_SERVER, and keeps that answer for all of its life. If the
+  cluster has a floating address, that is the answer.
 * `balancer` checks each NODE five times a second, and visits those whose last check has passed.
 
 No visit is repeated. A line of output has the time, the way, the address, and the status or the error. It ends when the
@@ -21,7 +21,7 @@ PAUSE_S = 0.1
 TIMEOUT_S = 10
 END = time.monotonic() + 1800
 
-parent, name_server, floating, *nodes = sys.argv[1:]
+parent, name_server, *nodes = sys.argv[1:]
 passed = {}
 
 
@@ -63,11 +63,6 @@ def by_dns():
                 break
 
 
-def by_floating_address():
-    while goes_on():
-        visit("floating", [floating])
-
-
 def check(node):
     while goes_on():
         result = status(node, "/.well-known/shoal/ready", {}, TIMEOUT_S)
@@ -84,5 +79,5 @@ def by_balancer():
 
 for node in nodes:
     threading.Thread(target=check, args=(node,)).start()
-for way in by_dns, by_floating_address, by_balancer:
+for way in by_dns, by_balancer:
     threading.Thread(target=way).start()

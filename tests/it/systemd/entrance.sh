@@ -16,13 +16,12 @@ soon() { eventually "$@"; }
 has() { says "$@"; }
 . "$here/../stories/providers.sh"
 name_server example.org
-shoal cert config --dns-server 10.98.0.254:5353 --dns-key shoal:tsig
+shoal cert config --dns-server 10.98.0.254:5353 --dns-key shoal:tsig --dns-wait 0s
 for number in 1 2 3; do shoal ingress address m$number 10.98.0.$number; done
 shoal ingress update --balancer-delay 2s
 shoal ingress dns enable --ttl 5s
-shoal ingress floating add 10.98.0.200
 eventually says 10.98.0.3 lookup shop.example.org A
-background visits python3 "$here/../stories/new_connections.py" $$ 10.98.0.254 10.98.0.200 10.98.0.{1,2,3}
+background visits python3 "$here/../stories/new_connections.py" $$ 10.98.0.254 10.98.0.{1,2,3}
 visitors=$!
 all_are() { prints 'true true true ' shoal ingress inspect -f "{{range .Nodes}}{{.$1}} {{end}}"; }
 eventually all_are Balanced
@@ -31,9 +30,14 @@ shoal machine reboot m1 m2 m3
 # The daemon has the visitors moved by itself.
 reboot_machine 2
 eventually all_are Settled
+
+# The records then name only the floating address.
+shoal ingress floating add 10.98.0.200
+eventually grep -q ' dns 10.98.0.200 ' visits.log
+shoal machine reboot m1 m2 m3
 touch enough
 wait $visitors
-for way in dns floating balancer; do
+for way in dns balancer; do
     echo "$(grep -c " $way .* 200$" visits.log) connections by $way were answered"
     grep -q " $way .* 200$" visits.log
 done
