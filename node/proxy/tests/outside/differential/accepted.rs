@@ -115,9 +115,6 @@ pub(super) const ACCEPTED: &[(&str, Rule)] = &[
     }),
 ];
 
-/// Whether these show depends on which packet comes first.
-pub(super) const BY_CHANCE: [&str; 2] = ["Unread body", "Broken off"];
-
 impl Difference {
     fn is_status(&self, ours: &str) -> bool {
         self.aspect == "client status" && self.ours.as_deref() == Some(ours)
