@@ -19,6 +19,11 @@ fn root_records_are_kept_at_cloudflare_and_hetzner_and_outlast_their_limits() {
 }
 
 #[test]
+fn root_records_name_a_floating_address_and_a_restored_copy_must_adopt_them() {
+    story(1, "floating restored");
+}
+
+#[test]
 fn root_the_first_certificate_of_a_name_waits_for_its_records() {
     story(1, "certificate");
 }

@@ -187,6 +187,38 @@ apis() {
   soon is "$first" published hetzner.example.com
 }
 
+floating() {
+  local shared=${first%.*}.100
+  use_provider rfc2136 "$world"
+  route shop.example.org
+  shoal ingress address manager1 "$first"
+  shoal ingress dns enable
+  shoal ingress floating add "$shared"
+  soon is "$shared" published shop.example.org
+  refused 'DNS records name' shoal ingress floating rm "$shared"
+  shoal ingress dns update --floating=false
+  is "$first" published shop.example.org
+  shoal ingress floating rm "$shared"
+}
+
+# A copy of the cluster gets the original's visitors only on the user's word, and the original then lets them go.
+restored() {
+  shoal swarm backup --key-file backup.key cluster.bak
+  use worker1
+  shoal swarm leave
+  shoal swarm restore --key-file backup.key cluster.bak
+  soon shoal ingress address worker1 "$world"
+  soon is taken listed shop.example.org
+  is "$first" published shop.example.org
+  soon is "[$world]" shoal ingress dns inspect -f '{{.Addresses}}'
+  shoal ingress dns adopt --all
+  is "$world" published shop.example.org
+  use manager1
+  shoal ingress address manager1 203.0.113.1
+  soon is taken listed shop.example.org
+  is "$world" published shop.example.org
+}
+
 # The authority is not asked to look at a name before that has its records.
 certificate() {
   openssl req -x509 -nodes -subj /CN=api -newkey ec -pkeyopt ec_paramgen_curve:P-256 -addext "subjectAltName=IP:$world" \
