@@ -213,6 +213,7 @@ mod tests {
         let service = Service::default();
         let mut updating = backends(&[0, 1]);
         updating.tasks[1].version = 2;
+        service.update(&backends(&[0]));
         service.update(&updating);
         let new = &service.tasks()[1];
         let mut open = vec![new.lease()];
