@@ -1,10 +1,11 @@
 //! Finds the objects of a stack in the cluster.
 
-use crate::client::Client;
+use crate::client::{Client, protocol};
 use crate::commands::filtered;
 use crate::error::{CliError, Result};
 use serde::Deserialize;
 use shoal_compose::LABEL_STACK;
+use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::service::Service;
 
 /// The value of the filter `label` for a stack.
@@ -38,9 +39,14 @@ pub(super) async fn of_stack(client: &Client, kind: &str, stack: &str) -> Result
     Ok(all)
 }
 
-/// The services of a stack, with their specs.
+/// The services of a stack, with Shoal's settings in the fields of their specs.
 pub(super) async fn services(client: &Client, stack: &str) -> Result<Vec<Service>> {
-    filtered(client.get(&["services"]), &[format!("label={}", label(stack))])?.json().await
+    let call = filtered(client.get(&["services"]), &[format!("label={}", label(stack))])?;
+    let mut services: Vec<Service> = call.json().await?;
+    for service in &mut services {
+        service.spec.labels_to_settings().map_err(protocol)?;
+    }
+    Ok(services)
 }
 
 /// An empty name would select objects of no stack, or of all.
