@@ -261,7 +261,10 @@ pub(crate) fn trial(
         Ok(())
     })?;
     prune(copy, None)?;
-    outcome.warnings.extend(race_warnings(&services, &at_start, &copy.state));
+    // Beside a canary, a service with data waits for the promotion.
+    if stack.deployment.options.canary.is_none() {
+        outcome.warnings.extend(race_warnings(&services, &at_start, &copy.state));
+    }
     outcome.binds = binds::needed(&at_start, &steps.items);
     // A router may use a middleware of a service that is released after its own.
     outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state.translation()));
