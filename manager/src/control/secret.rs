@@ -65,12 +65,7 @@ impl Handler for RemoveSecret {
                 secret.spec.name
             )));
         }
-        let is_needed =
-            |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;
-        let mut floating = call.state.entrance().into_iter().flat_map(|found| &found.floating);
-        let user = floating
-            .find(|(_, user)| !user.is_removed && user.mover.secret().is_some_and(is_needed));
-        if let Some((address, _)) = user {
+        if let Some(address) = call.state.floating_secret_user(secret) {
             return Err(Failure::precondition(format!(
                 "secret '{}' is needed to move the floating address `{address}`: give that another one \
                  with `shoal ingress floating add` first",

@@ -475,6 +475,7 @@ impl Entry {
         for secret in unused.into_iter().filter_map(|id| state.secret(id)) {
             let is_needed = self.state.backup_secret_user(secret).is_some()
                 || self.state.is_acme_secret(secret)
+                || self.state.floating_secret_user(secret).is_some()
                 || self.state.is_traefik_file(secret);
             if is_of(&self.stack.name, &secret.spec.labels) && !is_needed {
                 let key = secret.key();
