@@ -49,5 +49,15 @@ printf c2VjcmV0 | shoal secret create binding -
 shoal cert config --binding id:binding
 refused 'needed for ordering' shoal secret rm binding
 
+# Pruning takes a stack's former secrets, but not the provider's token.
+echo word >word.txt
+echo 'services: {idle: {image: busybox, deploy: {replicas: 0}, secrets: [token, other]}}
+secrets: {token: {file: word.txt}, other: {file: word.txt}}' >full.yaml
+shoal stack deploy --resolve-image never -c full.yaml keys
+shoal cert config --dns-hetzner keys_token
+echo 'services: {other: {image: busybox, deploy: {replicas: 0}}}' >bare.yaml
+shoal stack deploy --resolve-image never --prune -c bare.yaml keys
+soon is 'binding keys_token' sorted shoal secret ls --format '{{.Name}}'
+
 shoal svc rm shop
 soon is '' shoal cert ls -q
