@@ -67,7 +67,7 @@ fn root_acme_copes_with_wrong_names_wildcards_and_an_authority_in_trouble() {
 
 #[test]
 fn root_acme_works_behind_a_cdn_and_a_wildcard_spares_the_orders_of_its_names() {
-    with_cluster(1, 1, async |test| tell(test, "acme behind_cdn covered", &[]).await);
+    with_cluster(1, 1, async |test| tell(test, "acme behind_cdn covered forgotten", &[]).await);
 }
 
 #[test]

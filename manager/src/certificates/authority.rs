@@ -20,10 +20,17 @@ pub(super) fn is_kind(problem: &Problem, kind: &str) -> bool {
     problem.r#type.as_deref().and_then(|it| it.rsplit(':').next()) == Some(kind)
 }
 
-/// Whether the same request would be refused again.
+/// Whether the same request would be refused again. A status without a problem's type may come from a server in front
+/// of the authority, and proves nothing.
 pub(super) fn is_final(err: &Error) -> bool {
-    matches!(err, Error::Api(problem) if !is_kind(problem, "badNonce")
+    matches!(err, Error::Api(problem) if problem.r#type.is_some()
+        && !is_kind(problem, "badNonce")
         && problem.status.is_none_or(|status| status != 429 && status < 500))
+}
+
+/// Whether the object that was asked for does not exist, whoever says so.
+pub(super) fn is_gone(err: &Error) -> bool {
+    matches!(err, Error::Api(problem) if matches!(problem.status, Some(404 | 410)))
 }
 
 pub(super) fn words(err: &Error) -> String {

@@ -1,7 +1,7 @@
 //! One attempt at an order (RFC 8555). Each step is stored before the authority learns of it, so that any leader can
 //! take the next one.
 
-use super::authority::{disowns, is_final, is_kind, words};
+use super::authority::{disowns, is_final, is_gone, is_kind, words};
 use super::dns::{Proof, RecordError};
 use super::objects::write;
 use super::plan::{self, Setback};
@@ -226,7 +226,7 @@ impl Attempt {
                 self.save(|it| it.order = Some(order.clone())).await?;
             }
             // The authority is busy and has made no order, so its own wait is enough.
-            Err(err @ Error::Api(_)) if !is_final(err) => {
+            Err(err @ Error::Api(_)) if !is_final(err) && !is_gone(err) => {
                 self.save(|it| (it.orders, it.ordered_at) = before).await?;
             }
             Err(_) => {}
@@ -422,7 +422,7 @@ impl Attempt {
     async fn lost(&self, err: &Error) -> Setback {
         let state = self.context.store.view();
         let account = state.issuers().and_then(|issuers| issuers.account.as_ref());
-        if let Some(account) = account.filter(|_| is_final(err))
+        if let Some(account) = account.filter(|_| is_final(err) || is_gone(err))
             && Box::pin(disowns(&self.web, account)).await
             && replace_account(&self.context, account, None).await.is_err()
         {
@@ -491,7 +491,11 @@ fn ingress_addresses(state: &State) -> String {
 }
 
 fn judged(err: &Error) -> Setback {
-    if is_final(err) { Setback::Refused(words(err)) } else { Setback::Passing(words(err)) }
+    if is_final(err) || is_gone(err) {
+        Setback::Refused(words(err))
+    } else {
+        Setback::Passing(words(err))
+    }
 }
 
 fn passing(err: impl std::error::Error) -> Setback {

@@ -85,9 +85,14 @@ impl HttpClient for Web {
             parts
                 .headers
                 .extend(wait.map(|seconds| (RETRY_AFTER, http::HeaderValue::from(seconds))));
-            if parts.status == StatusCode::TOO_MANY_REQUESTS || parts.status.is_server_error() {
+            let is_busy =
+                parts.status == StatusCode::TOO_MANY_REQUESTS || parts.status.is_server_error();
+            let problem = serde_json::from_slice::<Problem>(&body).ok();
+            let is_explained = problem.as_ref().is_some_and(|problem| problem.r#type.is_some());
+            // Without a problem document, the library would only report that the body is no JSON.
+            if is_busy || (parts.status.is_client_error() && !is_explained) {
                 web.asked_wait.store(wait.unwrap_or(0), Ordering::Relaxed);
-                let detail = serde_json::from_slice::<Problem>(&body).ok().and_then(|it| it.detail);
+                let detail = problem.and_then(|problem| problem.detail);
                 let detail = detail.map_or(parts.status.to_string(), |detail| {
                     format!("{}: {detail}", parts.status)
                 });

@@ -4,7 +4,7 @@ use super::handler::{Call, Handler};
 use crate::certificates::{check_settings, issuers_write, rotate};
 use crate::rules::Failure;
 use crate::store::State;
-use shoal_model::certificate::{Certificate, Issuers, Source};
+use shoal_model::certificate::{Certificate, Challenge, Issuers, Source};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
@@ -57,7 +57,11 @@ impl Handler for RenewCertificate {
                 )));
             }
             certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);
-            certificate.trouble = None;
+            // An order that fails at the authority is given up, unless its record has to be removed from DNS.
+            let is_failing = certificate.trouble.take().is_some_and(|old| old.retry_at.is_some());
+            certificate.order.take_if(|order| {
+                is_failing && !matches!(order.challenge, Some(Challenge::Dns { .. }))
+            });
             certificate.orders = certificate.orders.min(1);
             Ok((vec![StoreAction::Update(Object::Certificate(Box::new(certificate)))], ()))
         };

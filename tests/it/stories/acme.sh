@@ -157,6 +157,21 @@ behind_cdn() {
   is 'valid false' cert cdn.example.com '{{.State}} {{.Temporary}}'
 }
 
+# A server in front of the authority answers for it.
+forgotten() {
+  echo 403 0 authZ >refuse
+  route lost.example.com
+  soon has 'the authority says: 403 Forbidden' shoal svc explain shop
+  before=$(cert lost.example.com '{{.Order}}')
+  shoal cert renew lost.example.com
+  soon differs "$before" cert lost.example.com '{{with .Order}}{{.}}{{end}}'
+  echo 404 0 my-order >refuse
+  soon has 'the authority says: 404 Not Found' shoal svc explain shop
+  is '' cert lost.example.com '{{with .Order}}{{.}}{{end}}'
+  rm refuse
+  shoal svc update -d --route-rm lost.example.com shop
+}
+
 covered() {
   local names=(--route-add '*.all.example.com:8080' --route-add a.all.example.com:8080) own
   printf 'Bearer wrong' | shoal secret create hook -

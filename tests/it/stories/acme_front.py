@@ -1,6 +1,7 @@
 """Stands in front of Pebble and makes trouble, and is a DNS hook. Files in the working directory steer it.
 
-`refuse` holds a status, a Retry-After and a part of the path. `hold` holds a part of the path: the next such request
+`refuse` holds a status, a Retry-After and a part of the path; 403 and 404 come without a problem document.
+`hold` holds a part of the path: the next such request
 reaches Pebble, but its answer is lost. Every request's path is appended to `requests`.
 """
 import http.client, http.server, json, os, ssl, time
@@ -39,6 +40,8 @@ class Front(http.server.BaseHTTPRequestHandler):
             return self.hook(json.loads(body))
         refuse, hold = words("refuse"), words("hold")
         if refuse and refuse[2] in self.path:
+            if refuse[0] in ("403", "404"):
+                return self.answer(int(refuse[0]), body=b"<html>")
             problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "not now"}
             return self.answer(int(refuse[0]), [("Retry-After", refuse[1])], json.dumps(problem).encode())
         pebble = http.client.HTTPSConnection("127.0.0.1", 14000, context=ssl._create_unverified_context())

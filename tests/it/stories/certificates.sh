@@ -46,7 +46,9 @@ refused 'not an https URL' shoal cert config --directory http://10.99.0.1/dir
 refused 'does not exist' shoal cert config --binding id:missing
 refused 'give one provider' shoal cert config --dns-server 10.99.0.1:53
 printf c2VjcmV0 | shoal secret create binding -
-shoal cert config --binding id:binding
+shoal cert config --dns-server 10.99.0.1 --dns-key key:binding
+has '"10.99.0.1:53"' shoal cert config
+shoal cert config --binding id:binding --dns-server ''
 refused 'needed for ordering' shoal secret rm binding
 
 # Pruning takes a stack's former secrets, but not the provider's token.

@@ -79,7 +79,7 @@ pub(crate) struct ConfigArgs {
     #[arg(long, value_name = "URL")]
     pub(crate) dns_api: Option<String>,
     /// Your zones are on this DNS server, which takes updates (RFC 2136); empty for none
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) dns_server: Option<String>,
     /// The TSIG key's name, and the secret that holds it
     #[arg(long, value_name = "NAME:SECRET", value_parser = named_key)]

@@ -16,8 +16,10 @@ use shoal_model::control::request::{
 };
 use shoal_transport::files::pem;
 use shoal_wire::v1::certificate as wire;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime};
 
+const DNS_PORT: u16 = 53;
 const DNS_WAIT_SECONDS: u64 = 60;
 const ONE_PROVIDER: &str = "DNS: give one provider: `--dns-cloudflare` or `--dns-hetzner` (only these have \
     `--dns-api`), a server with its key (`--dns-server`, `--dns-key`), or a hook (`--dns-hook`)";
@@ -142,13 +144,22 @@ fn dns_in(dns: wire::DnsSettings) -> ApiResult<DnsSettings> {
                     "DNS.Algorithm: `{name}` is not hmac-sha256, hmac-sha384 or hmac-sha512"
                 ))
             })?;
-            DnsProvider::Update { server, key: key_in(key), algorithm }
+            DnsProvider::Update { server: with_port(server), key: key_in(key), algorithm }
         }
         (None, None, None, None, Some(url), secret) => DnsProvider::Hook { url, secret },
         _ => return Err(ApiError::bad_request(ONE_PROVIDER)),
     };
     let wait = Duration::from_secs(dns.wait_seconds.unwrap_or(DNS_WAIT_SECONDS));
     Ok(DnsSettings { provider, wait, is_for_all: dns.all })
+}
+
+/// A DNS server without a port listens on the usual one.
+fn with_port(server: String) -> String {
+    match server.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => SocketAddr::new(address, DNS_PORT).to_string(),
+        Err(_) if server.is_empty() || server.contains(':') => server,
+        Err(_) => format!("{server}:{DNS_PORT}"),
+    }
 }
 
 fn dns_out(dns: DnsSettings) -> wire::DnsSettings {
