@@ -7,7 +7,7 @@ use crate::issuer::{IssueError, Issuer};
 use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
 use crate::role_manager::manager_peers;
 use crate::rules::volumes::changes::after_recovery;
-use crate::rules::{IdSource, records};
+use crate::rules::{IdSource, entrance, records};
 use crate::store::snapshot::{ImportError, Importer, export};
 use crate::store::{State, Violation, check_invariants, role_now};
 use shoal_model::cluster::UnlockKey;
@@ -101,8 +101,8 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
     }
 }
 
-/// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims on DNS records, and keys
-/// in the clear on a node that `is_sealed`.
+/// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims on DNS records and on
+/// floating addresses, and keys in the clear on a node that `is_sealed`.
 /// A backup of 0.1.0 that has volumes gets the feature level at which their stamps are compared.
 ///
 /// # Errors
@@ -119,6 +119,9 @@ pub fn renew_backup(
     cluster.spec.autolock |= is_sealed;
     let mut actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
     actions.extend(records::forget_all(state));
+    let mut restored = entrance::current(state);
+    entrance::forget_holders(&mut restored);
+    actions.extend(entrance::write(state, restored));
     // Only nodes of this level report their stamps, and only they leave the tasks of volumes alone until then.
     let is_held = state.nodes().any(|node| node.spec.labels.contains_key(level::HOLD_LABEL));
     let must_rise = !is_held && state.volumes().any(|volume| volume.has_local_data());

@@ -3,6 +3,7 @@
 use super::floating::fittest;
 use crate::rules::Failure;
 use crate::store::State;
+use ipnet::IpNet;
 use shoal_model::entrance::Entrance;
 use shoal_model::floating::{
     FLOATING_ADDRESSES_MAX, FloatingAddress, FloatingProblem, FloatingView, Mover, MoverKind,
@@ -53,6 +54,17 @@ pub(super) fn remove(entrance: &mut Entrance, address: IpAddr) -> Result<(), Fai
     Ok(())
 }
 
+/// What becomes of the floating addresses in a restored cluster, which may be a copy whose original still serves.
+///
+/// An address of a link loses its holder, so the link is asked again before a node takes it. Nobody can be asked about a
+/// provider's address, so the user has to add that one again.
+pub(crate) fn forget_holders(entrance: &mut Entrance) {
+    entrance.floating.retain(|_, floating| !floating.is_removed && !floating.mover.is_provider());
+    for floating in entrance.floating.values_mut() {
+        *floating = FloatingAddress::new(floating.mover.clone());
+    }
+}
+
 fn check_interface(mover: &Mover) -> Result<(), Failure> {
     let Mover::Link { interface: Some(name) } = mover else { return Ok(()) };
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"/:`".contains(&byte);
@@ -82,6 +94,15 @@ fn check_unused(
             owner.display_name()
         )));
     }
+    let descriptions = state.nodes().filter_map(|node| node.description.as_ref());
+    let mut networks = descriptions.flat_map(|description| &description.local_networks);
+    if let Some(network) =
+        networks.find(|network| !mover.is_provider() && is_reserved(network, address))
+    {
+        return Err(Failure::invalid(format!(
+            "`{address}` stands for the whole network {network}: take an address that a machine could have"
+        )));
+    }
     if let Some(network) = state.networks().find(|network| network.subnets.contains(address)) {
         return Err(Failure::precondition(format!(
             "`{address}` is in the subnet of network `{}`: take an address at which visitors can reach the machines",
@@ -89,6 +110,12 @@ fn check_unused(
         )));
     }
     Ok(())
+}
+
+/// Whether the address is the first of the network or, for IPv4, its last. The smallest networks reserve neither.
+fn is_reserved(network: &IpNet, address: IpAddr) -> bool {
+    network.prefix_len() + 1 < network.max_prefix_len()
+        && (address == network.network() || (address.is_ipv4() && address == network.broadcast()))
 }
 
 /// The addresses by which others know a node: the confirmed ones, and those that the cluster uses.

@@ -1,6 +1,7 @@
 //! The decisions about a floating address, among the ingress nodes 1, 2 and 3. Node 1 leads.
 
 use super::*;
+use crate::rules::entrance::forget_holders;
 use crate::rules::entrance::members::newcomer;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::floating::{Mac, Mover};
@@ -82,6 +83,16 @@ fn a_new_leader_changes_nothing() {
     let before = world.step();
     world.known = Knowledge::default();
     assert_eq!(world.step(), before);
+}
+
+#[test]
+fn a_restored_cluster_takes_no_address_from_its_original() {
+    let mut world = World::settled(Mover::Link { interface: None });
+    forget_holders(&mut world.entrance);
+    assert_eq!((1..=3).map(|number| world.role(number)).collect::<Vec<_>>(), [Role::Probe; 3]);
+    let mut world = World::settled(Mover::Hook { url: "http://hook.test".into(), secret: None });
+    forget_holders(&mut world.entrance);
+    assert!(world.entrance.floating.is_empty());
 }
 
 struct World {
