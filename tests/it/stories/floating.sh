@@ -55,6 +55,7 @@ refusals() {
   # shellcheck disable=SC2016 # The backticks are part of the message.
   refused 'is an address of node `manager2`' shoal ingress floating add "$(node_address manager2)"
   refused "can't connect" shoal ingress floating add 127.0.0.9
+  refused 'whole network' shoal ingress floating add 10.99.0.255
   refused 'does not exist' shoal ingress floating rm $address
   outside ip address add $address/32 dev eth0
   refused 'another machine' shoal ingress floating add $address
@@ -102,7 +103,8 @@ both_families() {
   is up visit $address:8080
   shoal ingress return "$first"
   [ "$(holder)" != "$first" ]
-  shoal ingress floating rm $address6
+  shoal ingress floating rm $address $address6
+  is '' kernels $address
   is '' kernels $address6
 }
 

@@ -66,11 +66,12 @@ pub(crate) enum FloatingCommand {
     /// List the floating addresses, and the nodes that hold them
     #[command(visible_alias = "list")]
     Ls(TableArgs),
-    /// Remove a floating address from the cluster, and from its node
+    /// Remove floating addresses from the cluster, and from their nodes
     #[command(visible_alias = "remove")]
     Rm {
         /// IPv4 or IPv6
-        address: IpAddr,
+        #[arg(value_name = "ADDRESS", required = true)]
+        addresses: Vec<IpAddr>,
     },
 }
 

@@ -39,7 +39,12 @@ pub(crate) async fn dispatch(client: &Client, command: FloatingCommand) -> Resul
     match command {
         FloatingCommand::Add(args) => add(client, args).await,
         FloatingCommand::Ls(args) => ls(client, &args).await,
-        FloatingCommand::Rm { address } => remove(client, &address.to_string()).await,
+        FloatingCommand::Rm { addresses } => {
+            for address in addresses {
+                remove(client, &address.to_string()).await?;
+            }
+            Ok(())
+        }
     }
 }
 
