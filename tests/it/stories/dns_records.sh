@@ -207,7 +207,7 @@ restored() {
   use worker1
   shoal swarm leave
   shoal swarm restore --key-file backup.key cluster.bak
-  soon shoal ingress address worker1 "$world"
+  soon shoal ingress address "$(docker info -f '{{.Swarm.NodeID}}')" "$world"
   soon is taken listed shop.example.org
   is "$first" published shop.example.org
   soon is "[$world]" shoal ingress dns inspect -f '{{.Addresses}}'
