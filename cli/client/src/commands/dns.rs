@@ -86,7 +86,12 @@ async fn adopt(client: &Client, mut names: Vec<String>, all: bool) -> Result<()>
     for name in after.names.iter().filter(|name| is_among(name, &asked)) {
         match name.state {
             DnsNameState::Published | DnsNameState::Unused => {
-                print(&format!("{}: {}\n", name.name, name.addresses.join(", ")))?;
+                let old = before.names.iter().find(|old| old.name == name.name);
+                let replaced = old
+                    .filter(|old| matches!(old.state, DnsNameState::Taken | DnsNameState::Alias));
+                let was =
+                    replaced.map(|old| format!(" (before: {})", note(old))).unwrap_or_default();
+                print(&format!("{}: {}{was}\n", name.name, name.addresses.join(", ")))?;
             }
             DnsNameState::Pending => {
                 errors.push(format!("`{}` is not adopted yet; the leader keeps trying", name.name));
