@@ -21,6 +21,9 @@ impl Handler for ChangeEntrance {
         if let EntranceChange::PutFloating { mover, .. } = &*self.0 {
             crate::floating::check_mover(call.state, mover)?;
         }
+        if let EntranceChange::RemoveFloating(address) = &*self.0 {
+            crate::rules::records::check_unnamed(call.state, *address, call.context.clock.now())?;
+        }
         let decide = |state: &State| {
             let mut changed = entrance::current(state);
             entrance::change(state, &mut changed, &self.0)?;

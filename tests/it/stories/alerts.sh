@@ -311,16 +311,19 @@ records() {
     echo 'old 60 A 192.0.2.9' >example.org.zone
     name_server example.org
     use_provider rfc2136 "$address"
-    shoal ingress address manager1 "$address"
-    shoal svc create -d --name shop --route old.example.org:80,tls=off --replicas 0 --no-resolve-image busybox true
+    shoal svc create -d --name shop --route old.example.org:80,tls=off --route new.example.org:80,tls=off --replicas 0 \
+        --no-resolve-image busybox true
     shoal ingress dns enable
+    began dns_records_failing cluster
+    shoal ingress address manager1 "$address"
+    ended dns_records_failing cluster
     began dns_name_taken cluster
     shoal ingress dns adopt old.example.org
     ended dns_name_taken cluster
 
     shoal cert config --dns-algorithm hmac-sha512
     shoal ingress address manager1 203.0.113.1
-    began dns_records_failing cluster
+    patiently is 2 count '^began dns_records_failing' team.alerts
     shoal cert config --dns-algorithm hmac-sha256
     ended dns_records_failing cluster
 }

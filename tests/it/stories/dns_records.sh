@@ -133,7 +133,7 @@ ownership() {
   is cdn.example.net. published cdn.example.org CNAME
   is example.org. published www.example.org CNAME
   shoal ingress dns update --ignore-rm cdn.example.org --ttl 7s
-  shoal ingress dns adopt cdn.example.org
+  has 'cdn.example.net' shoal ingress dns adopt cdn.example.org
   is "$first" published cdn.example.org
   is 7 ttl example.org
 
@@ -198,7 +198,7 @@ floating() {
   refused 'DNS records name' shoal ingress floating rm "$shared"
   shoal ingress dns update --floating=false
   is "$first" published shop.example.org
-  shoal ingress floating rm "$shared"
+  refused 'resolvers may still send' shoal ingress floating rm "$shared"
 }
 
 # A copy of the cluster gets the original's visitors only on the user's word, and the original then lets them go.

@@ -51,7 +51,6 @@ pub(crate) fn change(
             floating_settings::put(state, entrance, *address, mover)?;
         }
         EntranceChange::RemoveFloating(address) => {
-            records::check_unnamed(state, *address)?;
             floating_settings::remove(entrance, *address)?;
         }
     }

@@ -4,6 +4,7 @@ use super::names::write;
 use super::target::{settings, target};
 use crate::rules::failure::Failure;
 use crate::store::State;
+use shoal_model::Timestamp;
 use shoal_model::command::StoreAction;
 use shoal_model::dns_name::{DnsName, RecordChange, RecordSettings};
 use shoal_model::route::Host;
@@ -23,10 +24,12 @@ pub(crate) fn change(
 ) -> Result<(), Failure> {
     let dns = state.issuers().and_then(|issuers| issuers.settings.dns.as_ref());
     if change.is_enabled == Some(true) && !dns.is_some_and(|dns| dns.provider.keeps_records()) {
-        return Err(Failure::precondition(
-            "DNS records need a provider, and a hook is none: run `shoal cert config` with \
-             `--dns-cloudflare`, `--dns-hetzner` or `--dns-server` first",
-        ));
+        let lack =
+            if dns.is_some() { "that can change them, which a hook can't" } else { "of DNS" };
+        return Err(Failure::precondition(format!(
+            "the records need a provider {lack}: run `shoal cert config` with `--dns-cloudflare`, \
+             `--dns-hetzner` or `--dns-server` first"
+        )));
     }
     settings.is_enabled = change.is_enabled.unwrap_or(settings.is_enabled);
     settings.ttl = change.ttl.unwrap_or(settings.ttl);
@@ -49,16 +52,26 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Refuses the removal of a floating address to which records lead.
-pub(crate) fn check_unnamed(state: &State, address: IpAddr) -> Result<(), Failure> {
-    let mut used = state.dns_names().filter(|name| name.unused_since.is_none());
-    if settings(state).is_none() || !used.any(|name| name.published.contains(&address)) {
+/// Refuses the removal of a floating address to which records lead, or to which resolvers may still lead.
+pub(crate) fn check_unnamed(state: &State, address: IpAddr, now: Timestamp) -> Result<(), Failure> {
+    if settings(state).is_none() {
         return Ok(());
     }
-    Err(Failure::precondition(format!(
-        "DNS records name `{address}`: confirm the nodes' addresses, run \
-         `shoal ingress dns update --floating=false`, and let the records' life pass first"
-    )))
+    let used = || state.dns_names().filter(|name| name.unused_since.is_none());
+    if used().any(|name| name.published.contains(&address)) {
+        return Err(Failure::precondition(format!(
+            "DNS records name `{address}`: confirm the nodes' addresses, run \
+             `shoal ingress dns update --floating=false`, and let the records' life pass first"
+        )));
+    }
+    let until = used().filter_map(|name| name.cached_until.get(&address).copied()).max();
+    match until.filter(|until| now < *until) {
+        None => Ok(()),
+        Some(until) => Err(Failure::precondition(format!(
+            "resolvers may still send visitors to `{address}`: try again in {} s",
+            until.since(now).as_secs() + 1
+        ))),
+    }
 }
 
 /// The write that has the leader replace whatever is in the way of a name's records.
