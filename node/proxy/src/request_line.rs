@@ -10,12 +10,14 @@ use crate::path::escape_byte;
 /// Follows the target of one request, which may arrive in several pieces.
 #[derive(Default)]
 pub struct Escaper {
-    /// Where the last piece has ended. `None` is outside of a target.
+    /// Where the last piece has ended. `None` is behind the target.
     part: Option<Part>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
+    Method,
+    Space,
     Path,
     Query,
 }
@@ -23,15 +25,29 @@ enum Part {
 impl Escaper {
     /// Takes the first piece of a request's head. Returns what replaces it, or `None` if it stays as it is.
     pub fn begin(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
-        let is_of_method = |byte: &&u8| byte.is_ascii_alphabetic() || **byte == b'-';
-        let method = piece.iter().take_while(is_of_method).count();
-        self.part = (method > 0 && piece[method..].starts_with(b" /")).then_some(Part::Path);
-        self.escape(piece, method + 1)
+        self.part = Some(Part::Method);
+        self.resume(piece)
     }
 
     /// Takes any later piece of the connection's bytes, and returns the same.
     pub fn resume(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
-        self.escape(piece, 0)
+        let start = self.skip_to_target(piece)?;
+        self.escape(piece, start)
+    }
+
+    /// Where in the piece the target goes on. `None` if the piece has nothing of it.
+    fn skip_to_target(&mut self, piece: &[u8]) -> Option<usize> {
+        for (start, byte) in piece.iter().enumerate() {
+            self.part = match (self.part?, *byte) {
+                (Part::Path | Part::Query, _) => return Some(start),
+                (Part::Method, b'A'..=b'Z' | b'a'..=b'z' | b'-') => Some(Part::Method),
+                (Part::Method, b' ') => Some(Part::Space),
+                // A target is a path, or begins with `http`.
+                (Part::Space, b'/' | b'h') => Some(Part::Path),
+                (Part::Method | Part::Space, _) => None,
+            };
+        }
+        None
     }
 
     fn escape(&mut self, piece: &[u8], start: usize) -> Option<Vec<u8>> {
@@ -88,5 +104,7 @@ mod tests {
         check(&[b"PUT /a?<", b"`>", b"\n<a>", b"<b>"], "PUT /a?%3C`%3E\n<a><b>");
         check(&[b"A: \"b\"\r\n", b"GET /<"], "A: \"b\"\r\nGET /<");
         check(&[b"GET"], "GET");
+        check(&[b"GE", b"T ", b"/", b"?<"], "GET /?%3C");
+        check(&[b"GET http://a.test/?< H"], "GET http://a.test/?%3C H");
     }
 }
