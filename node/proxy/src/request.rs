@@ -55,8 +55,8 @@ pub(crate) async fn handle(
             let limits = &connection.shared.limits;
             let mut response =
                 route.options.with_page(&mut wishes, response, ticket.is_admitted, limits).await;
-            forward_auth::pass_cookies(std::mem::take(&mut ticket.cookies), response.headers_mut());
             set_headers(&route, &mut response);
+            forward_auth::pass_cookies(std::mem::take(&mut ticket.cookies), response.headers_mut());
             encoder = route.options.finish(wishes, &mut response);
             response
         }

@@ -232,7 +232,9 @@ fn a_cookie_that_forward_authentication_renews_reaches_the_client() {
         Some(())
     });
     let tasks = Tasks::start(|head, wire| {
-        (head.target() == "/logout").then(|| wire.answer(200, "Set-Cookie: session=\r\n", ""))
+        let headers = "Set-Cookie: session=\r\nCache-Control: Public, max-age=9, s-maxage=99\r\n\
+            CDN-Cache-Control: max-age=99\r\n";
+        (head.target() == "/logout").then(|| wire.answer(200, headers, ""))
     });
     let mut site = Site::new(tasks.port);
     site.state.services.insert(service(guard.port), backends(guard.port, &[1]));
@@ -243,7 +245,10 @@ fn a_cookie_that_forward_authentication_renews_reaches_the_client() {
             Some(ForwardAuth { service: "guard".into(), port: guard.port, path, copy_headers });
         route.auth_service_id = Some(service(guard.port));
     });
-    assert_eq!(site.ask(get("/logout")).all("set-cookie"), ["session=new", "seen=1", "session="]);
+    let answer = site.ask(get("/logout"));
+    assert_eq!(answer.all("set-cookie"), ["session=new", "seen=1", "session="]);
+    let caching = ["cache-control", "cdn-cache-control"].map(|name| answer.get(name));
+    assert_eq!(caching, [Some("private, max-age=9"), None]);
     // The old session may be void by now, so the new one also comes with an error.
     let failed = site.ask(request("POST", "/", ""));
     assert_eq!((failed.status(), failed.all("set-cookie")), (502, vec!["session=new", "seen=1"]));
