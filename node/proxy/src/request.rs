@@ -237,7 +237,11 @@ impl Passage<'_> {
             limits: &shared.limits,
             tally: Some(self.tally),
         };
+        let has_body = !request.body().is_end_stream();
         let (response, mut lease) = exchange.run(request).await?;
+        if has_body && response.status().as_u16() >= 400 {
+            lease.note_refused_body();
+        }
         if let Some(entry) = &mut ticket.entry {
             entry.line.task = Some(lease.task.id);
         }

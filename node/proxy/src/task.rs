@@ -221,6 +221,13 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
+    /// A task that refuses a body may not have read it, and would take it for the next visitor's request. A connection
+    /// that only one client can use is kept, since its login takes several refusals.
+    pub(crate) fn note_refused_body(&mut self) {
+        let is_shared = |link: &Link| !link.kind.is_http2 && link.kind.owner.is_none();
+        self.is_spoiled |= self.link.as_ref().is_some_and(is_shared);
+    }
+
     /// From now on a stop of the task does not wait for this request.
     pub(crate) fn stop_awaiting(&mut self) {
         if std::mem::take(&mut self.is_awaited) {

@@ -115,6 +115,24 @@ fn half_a_body_does_not_swallow_the_next_clients_request() {
 }
 
 #[test]
+fn a_body_that_the_task_refuses_unread_answers_no_other_client() {
+    let tasks = Tasks::start(|head, wire| {
+        match head.target() {
+            "/refused" => wire.answer(403, "", ""),
+            // It is slow, and answers only when the next request has come.
+            "/admin" => wire.head().map(|_| wire.answer(200, "", "secret"))?,
+            _ => echo(head, wire)?,
+        }
+        Some(())
+    });
+    let site = guarded(&tasks);
+    let hidden = get("/admin");
+    let length = format!("Content-Length: {}\r\n", hidden.len());
+    assert_eq!(site.ask(request("POST", "/refused", &length) + &hidden).status(), 403);
+    site.assert_serves_others();
+}
+
+#[test]
 fn a_second_answer_of_a_task_reaches_no_other_client() {
     let tasks = Tasks::start(|head, wire| match head.target() {
         "/twice" => {
