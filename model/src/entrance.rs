@@ -7,15 +7,13 @@ use crate::dns_name::{RecordChange, RecordSettings};
 use crate::floating::{FloatingAddress, FloatingView, Mover};
 use crate::{Meta, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 /// The path at which a proxy tells a load balancer whether its node is in service.
 pub const READY_PATH: &str = "/.well-known/shoal/ready";
-
-/// A load balancer counts as present for this long after it has asked for [`READY_PATH`].
-pub const BALANCER_MEMORY: Duration = Duration::from_secs(300);
 
 /// The longest of the times in [`EntranceSettings`].
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -76,7 +74,7 @@ pub struct Member {
     pub failures: u32,
     /// When the last of those failures began.
     pub failed_at: Timestamp,
-    /// Another machine has asked its proxy for [`READY_PATH`] within [`BALANCER_MEMORY`].
+    /// Other machines keep asking its proxy for [`READY_PATH`].
     pub is_balanced: bool,
 }
 
@@ -130,8 +128,13 @@ impl Entrance {
             let members = self.members.iter();
             members.filter(|(id, member)| member.standing != Standing::Failed && eligible(**id))
         };
-        let best = usable().map(|(_, member)| member.standing).min();
-        usable().filter(|(_, member)| Some(member.standing) == best).map(|(id, _)| *id).collect()
+        // Of the nodes that leave, the last one stays. The others may have been switched off already.
+        let rank = |member: &Member| {
+            let began_to_leave = (member.standing == Standing::Leaving).then_some(member.since);
+            (member.standing, Reverse(began_to_leave))
+        };
+        let best = usable().map(|(_, member)| rank(member)).min();
+        usable().filter(|(_, member)| Some(rank(member)) == best).map(|(id, _)| *id).collect()
     }
 
     /// The confirmed public addresses of a node, IPv4 first.

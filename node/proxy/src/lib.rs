@@ -17,7 +17,7 @@
 //! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
 //! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
-//! * `readiness` tells load balancers whether this node is in service.
+//! * `readiness` tells load balancers whether this node is in service, and `balancer` notices that there is one.
 //! * `options` joins what a route may do besides: `request_headers`, `cors`, `rate_limit`, `compression`, `error_page`
 //!   and `task_tls`.
 //! * `limits` has all bounds.
@@ -38,6 +38,7 @@
 
 mod access_log;
 mod activity;
+mod balancer;
 mod checks;
 mod client_body;
 mod compression;
@@ -86,7 +87,6 @@ use limits::Places;
 use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::TaskId;
-use shoal_model::entrance::BALANCER_MEMORY;
 use shoal_model::ingress::{IngressState, ProxyCounters, ProxyHealth};
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_model::survey::{Survey, SurveyAnswer};
@@ -135,7 +135,7 @@ impl Proxy {
             buckets: Default::default(),
             is_stopping: Default::default(),
             arrivals: Default::default(),
-            checked_at: Default::default(),
+            balancer: Default::default(),
             limits,
             log,
         };
@@ -226,8 +226,7 @@ impl Proxy {
     pub fn counters(&self) -> ProxyCounters {
         let table = self.shared.table();
         let arrivals = self.shared.arrivals.each_ref().map(|count| count.load(Relaxed));
-        let checked_at = *self.shared.checked_at.lock();
-        let is_balanced = checked_at.is_some_and(|at| at.elapsed() < BALANCER_MEMORY);
+        let is_balanced = self.shared.balancer.lock().is_present(tokio::time::Instant::now());
         table.counters(ProxyHealth { outages: checks::outages(&table), arrivals, is_balanced })
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn is_check<B>(request: &Request<B>, refusal: StatusCode) -> bool {
 pub(crate) fn answer(connection: &Connection) -> Response<Content> {
     let shared = &connection.shared;
     if !connection.peer.address.is_loopback() {
-        *shared.checked_at.lock() = Some(Instant::now());
+        shared.balancer.lock().checked(Instant::now());
     }
     let mut response = if shared.table().is_out_of_service {
         reply::text(StatusCode::SERVICE_UNAVAILABLE, "out of service\n".to_owned())

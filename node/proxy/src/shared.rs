@@ -1,6 +1,7 @@
 //! What all connections share, and what the requests of one connection share.
 
 use crate::activity::Activity;
+use crate::balancer::Balancer;
 use crate::headers::Peer;
 use crate::limits::{Limits, Place, Places};
 use crate::login::Login;
@@ -12,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::SyncSender;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
@@ -23,8 +23,7 @@ pub(crate) struct Shared {
     pub(crate) buckets: Buckets,
     /// See [`shoal_model::ingress::ProxyHealth::arrivals`].
     pub(crate) arrivals: [AtomicU64; 2],
-    /// When a load balancer has last asked whether this node is in service.
-    pub(crate) checked_at: Mutex<Option<Instant>>,
+    pub(crate) balancer: Mutex<Balancer>,
     pub(crate) log: Option<SyncSender<String>>,
     /// Each listener and connection holds a receiver, so the channel closes with the last of them.
     pub(crate) is_stopping: watch::Sender<bool>,

@@ -43,6 +43,7 @@ balancer() {
     is 200 code --haproxy-protocol "$scheme://${address[manager1]}$READY"
   done
   shoal swarm update --trusted-proxy none --proxy-protocol=false
+  background checks bash -c "while kill -0 $$; do curl -s --noproxy '*' -m 1 'http://{${address[manager1]},${address[manager2]},${address[manager3]}}$READY'; sleep 0.5; done"
   soon all_are Balanced
 
   # A node that has left still serves, and the last one stays.

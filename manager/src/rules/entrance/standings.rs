@@ -3,7 +3,7 @@
 use super::leaving::progress;
 use super::members::{assumed, at_rest, is_followed, is_ingress_node, newcomer, runs_proxy};
 use crate::store::State;
-use shoal_model::entrance::{BALANCER_MEMORY, Entrance, Fault, LeaveProgress, Member, Standing};
+use shoal_model::entrance::{Entrance, Fault, LeaveProgress, Member, Standing};
 use shoal_model::{Node, NodeId, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +15,9 @@ const RECOVERY_FIRST: Duration = Duration::from_secs(10);
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
 /// A failure that comes this long after the last one counts as a first one.
 const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(1_800);
+
+/// A new proxy knows of a load balancer after this time, even of one that checks only once a minute.
+const BALANCER_SEEN_WITHIN: Duration = Duration::from_secs(200);
 
 /// What the leader's checks say about one node at this moment. The default is "nothing".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -154,8 +157,8 @@ fn next_member(
         member.since = now;
     }
     // A proxy that has just started has not seen the load balancer yet.
-    let is_forgotten =
-        evidence.verdict == Some(Verdict::Serves) && now.since(member.since) > BALANCER_MEMORY;
+    let is_forgotten = evidence.verdict == Some(Verdict::Serves)
+        && evidence.started_at.is_some_and(|start| now.since(start) > BALANCER_SEEN_WITHIN);
     member.is_balanced = evidence.is_balanced || (member.is_balanced && !is_forgotten);
     member
 }

@@ -210,6 +210,20 @@ fn a_node_that_should_be_spared_serves_when_no_better_one_does() {
 }
 
 #[test]
+fn nodes_that_have_left_stay_out_while_the_last_one_serves() {
+    let mut world = World::followed();
+    for number in 1..=3 {
+        world.wait(1);
+        world.leave(number);
+    }
+    assert_eq!((world.in_service(), world.ready()), (vec![3], vec![3]));
+    assert_eq!([1, 3].map(|node| world.progress(node)), [LeaveProgress::Left, LeaveProgress::Last]);
+    world.wait(1);
+    world.observe(3, |evidence| evidence.verdict = FAILS);
+    assert_eq!(world.in_service(), [2]);
+}
+
+#[test]
 fn a_departure_ends_with_a_restart_or_by_itself() {
     let mut world = World::followed();
     let before = world.now;

@@ -149,6 +149,7 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
         _ if member.standing == Standing::Recovering => {
             format!("it must serve for another {} s", member.steady_at.since(now).as_secs() + 1)
         }
+        _ if member.is_balanced => "a load balancer checks it".to_owned(),
         _ => String::new(),
     }
 }

@@ -1,0 +1,73 @@
+//! Tells a load balancer from a person who tries the path for load balancers: a load balancer keeps asking. Pure.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Checks that follow each other more closely count as one round, since a load balancer may check from several machines.
+const ROUND: Duration = Duration::from_millis(900);
+const ROUNDS_MIN: u32 = 3;
+/// No load balancer pauses for longer.
+const PAUSE_MAX: Duration = Duration::from_secs(150);
+
+/// The checks that have come without a long pause between them.
+#[derive(Default)]
+pub(crate) struct Balancer(Option<Series>);
+
+#[derive(Clone, Copy)]
+struct Series {
+    began_at: Instant,
+    last_round_at: Instant,
+    rounds: u32,
+}
+
+impl Balancer {
+    pub(crate) fn checked(&mut self, now: Instant) {
+        match &mut self.0 {
+            Some(series) if series.lasts(now) => {
+                if now.saturating_duration_since(series.last_round_at) >= ROUND {
+                    series.last_round_at = now;
+                    series.rounds = series.rounds.saturating_add(1);
+                }
+            }
+            _ => self.0 = Some(Series { began_at: now, last_round_at: now, rounds: 1 }),
+        }
+    }
+
+    pub(crate) fn is_present(&self, now: Instant) -> bool {
+        self.0.is_some_and(|series| series.rounds >= ROUNDS_MIN && series.lasts(now))
+    }
+}
+
+impl Series {
+    /// Once there is a rhythm, a pause ends the series if it is longer than all of the series so far.
+    fn lasts(&self, now: Instant) -> bool {
+        let length = self.last_round_at.saturating_duration_since(self.began_at);
+        let pause_max = if self.rounds < ROUNDS_MIN { PAUSE_MAX } else { length.min(PAUSE_MAX) };
+        now.saturating_duration_since(self.last_round_at) <= pause_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(checks_s: &[u64], now_s: u64, expected: bool) {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut balancer = Balancer::default();
+        checks_s.iter().for_each(|seconds| balancer.checked(at(*seconds)));
+        assert_eq!(balancer.is_present(at(now_s)), expected);
+    }
+
+    #[test]
+    fn only_checks_that_keep_coming_show_a_load_balancer() {
+        check(&[0], 0, false);
+        check(&[0, 0, 0, 0], 0, false);
+        check(&[0, 300, 600], 600, false);
+        check(&[0, 60, 120], 179, true);
+        check(&[0, 2, 4], 6, true);
+        check(&[0, 2, 4], 9, false);
+        check(&[0, 100, 200, 300], 451, false);
+    }
+}
