@@ -14,7 +14,7 @@ use crate::store::{Change, State};
 use futures_util::FutureExt as _;
 use shoal_model::command::ObjectKey;
 use shoal_model::entrance::{Entrance, Fault, Member};
-use shoal_model::ingress_check::{CheckProxy, ConnectToIngress, ProxyCheck};
+use shoal_model::ingress_check::{CheckProxy, ConnectToIngress, PROXY_TIMEOUT, ProxyCheck};
 use shoal_model::route::RouteTls;
 use shoal_model::{Node, NodeId, NodeState, Timestamp};
 use shoal_transport::query::Nodes;
@@ -200,7 +200,11 @@ impl Known {
             Outcome::Asked(Some(check), sent_at) => {
                 self.asked_at = Some(now);
                 self.answer = Some(Answer { check, sent_at, received_at: now });
-                self.refusals = if check.is_serving { 0 } else { self.refusals.saturating_add(1) };
+                // Visitors have waited for as long as the node has, so a second look would only keep them waiting.
+                let has_hung = now.saturating_duration_since(sent_at) >= PROXY_TIMEOUT;
+                let weight = if has_hung { REFUSALS_MIN } else { 1 };
+                self.refusals =
+                    if check.is_serving { 0 } else { self.refusals.saturating_add(weight) };
                 self.is_unreachable = false;
             }
             Outcome::Connected(has_connected) => {
@@ -269,17 +273,18 @@ mod tests {
     use shoal_model::testing;
 
     /// Each letter is an outcome, a second after the one before. The daemon says that the proxy `s`erves or that it does
-    /// `n`ot, or gives no answer (`?`). A connection succeeds (`+`) or fails (`-`).
+    /// `n`ot, finds that it `h`angs, or gives no answer (`?`). A connection succeeds (`+`) or fails (`-`).
     #[track_caller]
     fn check(node: &Node, outcomes: &str, expected: Option<Verdict>) {
         let mut known = Known::default();
-        let mut now = Instant::now();
+        let mut now = Instant::now() + PROXY_TIMEOUT;
         for letter in outcomes.chars() {
             now += PERIOD;
             let is_serving = letter == 's';
             let answer = ProxyCheck { is_serving, is_balanced: false, daemon_uptime: PERIOD };
             let outcome = match letter {
                 's' | 'n' => Outcome::Asked(Some(answer), now),
+                'h' => Outcome::Asked(Some(answer), now - PROXY_TIMEOUT),
                 '?' => Outcome::Asked(None, now),
                 _ => Outcome::Connected(letter == '+'),
             };
@@ -289,10 +294,11 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_fails_by_two_bad_answers_in_a_row() {
+    fn a_proxy_fails_by_hanging_or_by_two_bad_answers_in_a_row() {
         let node = testing::ready_node(NodeId::from_bits(1));
         check(&node, "s", Some(Verdict::Serves));
         check(&node, "snsn", None);
+        check(&node, "sh", Some(Verdict::Fails(Fault::ProxyDown)));
         check(&node, "snn", Some(Verdict::Fails(Fault::ProxyDown)));
     }
 

@@ -38,7 +38,9 @@ pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {
     // The firewall comes first, so that no visitor from before a new rule seems to have come in spite of it.
     let firewall =
         shoal_spawn::spawn_blocking(read).await.ok().flatten().unwrap_or([PortAccess::Open; 2]);
-    IngressCheck { firewall, proxy: proxy.health().await, problem: proxy.problem() }
+    let health = timeout(PROXY_TIMEOUT, proxy.health()).await;
+    let silence = health.is_err().then(|| "the proxy is there, but does not answer".to_owned());
+    IngressCheck { firewall, proxy: health.ok().flatten(), problem: silence.or(proxy.problem()) }
 }
 
 /// Whether each of the proxy's ports takes a connection at this address.

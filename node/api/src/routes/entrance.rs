@@ -136,7 +136,9 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
     match (member.fault, node.progress, node.departure) {
         (Some(Fault::NodeDown), ..) => "the node is down".to_owned(),
         (Some(Fault::Unreachable), ..) => "the leader does not reach it".to_owned(),
-        (Some(Fault::ProxyDown), ..) => "its proxy does not serve: see `shoal status`".to_owned(),
+        (Some(Fault::ProxyDown), ..) => {
+            "its proxy hangs or can't start; `shoal status` says why if that lasts".to_owned()
+        }
         (_, Some(LeaveProgress::Waiting { awaited, .. }), _) => format!("waiting for {awaited}"),
         (_, Some(LeaveProgress::TimedOut(awaited)), _) => format!("gave up waiting for {awaited}"),
         (_, Some(LeaveProgress::Last), _) => "no fitter node can take its visitors".to_owned(),
