@@ -50,7 +50,7 @@ balancer() {
   has 'waiting for the load balancer' shoal ingress leave manager2
   is '200 503 200' checks
   shoal ingress update --leave-timeout 0s
-  shoal ingress leave manager3 --for 3s
+  refused 'gave up waiting' shoal ingress leave manager3 --for 3s
   soon is '200 503 503' checks
   soon is '200 200 200' visits
   soon is '200 503 200' checks
@@ -63,8 +63,8 @@ balancer() {
   is '200 200 200' visits
   shoal ingress update --balancer-delay 0s
   soon is '200 503 000' checks
-  has 'no other node can take its visitors' shoal ingress leave manager1
-  soon is '200 200 000' checks
+  refused 'no other node can take its visitors' shoal ingress leave manager1
+  is '200 503 000' checks
 }
 
 # shellcheck disable=SC2329 # Another function runs it by its name.

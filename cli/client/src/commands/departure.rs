@@ -18,13 +18,13 @@ const ANSWER_MAX: Duration = Duration::from_secs(40);
 /// How long a node that should be back may show as failed or leaving.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
-/// Takes a node out of service, and waits until it may stop. `say` gets what the user should read meanwhile.
+/// Takes a node out of service, waits until it may stop, and returns why it may. `say` gets what the user should read meanwhile.
 pub(crate) async fn leave(
     client: &Client,
     node: &str,
     hold_seconds: Option<u64>,
     say: impl Fn(&str),
-) -> Result<()> {
+) -> Result<LeaveState> {
     let request = LeaveRequest { hold_seconds };
     let ask = async || client.v1(&LEAVE, &[node]).body(&request).send().await.map(Some);
     follow(client, ask, say).await
@@ -33,11 +33,13 @@ pub(crate) async fn leave(
 /// Waits until no visitor is sent to a node that has been drained.
 pub(crate) async fn follow_drain(client: &Client, node_id: &str, say: impl Fn(&str)) -> Result<()> {
     let ask = async || {
-        let leaving = find(client, node_id).await?.and_then(|node| node.leaving);
+        let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
+        let leaving =
+            nodes.into_iter().find(|node| node.id == node_id).and_then(|node| node.leaving);
         // A drained node that stays in service goes on serving, so there is nothing to warn of.
         Ok(leaving.filter(|leaving| leaving.state != LeaveState::Last))
     };
-    unless_too_old(follow(client, ask, say).await)
+    unless_too_old(follow(client, ask, say).await.map(drop))
 }
 
 /// Waits until a node that has left is back so far that the next one can leave.
@@ -49,7 +51,10 @@ pub(crate) async fn follow_return(
     let end = Instant::now() + RETURN_MAX;
     let mut has_said = false;
     wait_until(Changes::every(POLL_PERIOD), async || {
-        let node = retry(client, async || within(ANSWER_MAX, find(client, node_id)).await).await?;
+        let ask = async || within(ANSWER_MAX, client.v1(&INGRESS, &[]).send()).await;
+        let ingress = retry(client, ask).await?;
+        let delay = ingress.balancer_delay_seconds;
+        let node = ingress.nodes.into_iter().find(|node| node.id == node_id);
         let Some(node) = node.filter(|node| !node.settled) else { return Ok(Look::Done(())) };
         let is_away = matches!(node.standing, IngressStanding::Failed | IngressStanding::Leaving);
         if is_away && Instant::now() >= end {
@@ -59,7 +64,9 @@ pub(crate) async fn follow_return(
             )));
         }
         if node.in_service && node.balanced && !std::mem::replace(&mut has_said, true) {
-            say("back in service; waiting for the load balancer to notice");
+            say(&format!(
+                "back in service; giving the load balancer {delay} s to notice (`shoal ingress update --balancer-delay`)"
+            ));
         }
         Ok(Look::Pending)
     })
@@ -74,16 +81,11 @@ pub(crate) fn unless_too_old(outcome: Result<()>) -> Result<()> {
     }
 }
 
-async fn find(client: &Client, node_id: &str) -> Result<Option<IngressNode>> {
-    let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
-    Ok(nodes.into_iter().find(|node| node.id == node_id))
-}
-
 async fn follow(
     client: &Client,
     ask: impl AsyncFn() -> Result<Option<Leaving>>,
     say: impl Fn(&str),
-) -> Result<()> {
+) -> Result<LeaveState> {
     let mut said = String::new();
     let mut is_first_look = true;
     wait_until(Changes::every(POLL_PERIOD), async || {
@@ -94,7 +96,8 @@ async fn follow(
             LeaveState::Left => {}
             LeaveState::Last => say("no other node can take its visitors, so it stays in service"),
             LeaveState::TimedOut => say(&format!(
-                "gave up waiting for {awaited}; `shoal ingress update --leave-timeout` allows more time"
+                "gave up waiting for {awaited}: see `shoal status` for a provider that fails, or allow \
+                 more time with `shoal ingress update --leave-timeout`"
             )),
             LeaveState::Waiting => {
                 // A wait that is over at the second look is not worth a line.
@@ -105,7 +108,7 @@ async fn follow(
                 return Ok(Look::Pending);
             }
         }
-        Ok(Look::Done(()))
+        Ok(Look::Done(state))
     })
     .await
 }

@@ -4,14 +4,14 @@ use crate::args::alert::TableArgs;
 use crate::args::ingress::{IngressCommand, UpdateArgs};
 use crate::client::Client;
 use crate::commands::{departure, floating, print, print_objects};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::list::{self, Column, ListStyle};
 use serde_json::json;
 use shoal_model::Timestamp;
 use shoal_wire::docker::node::Node;
 use shoal_wire::v1::ingress::{
-    INGRESS, IngressUpdate, PublicAddresses, RETURN, SET_ADDRESSES, UPDATE,
+    INGRESS, IngressUpdate, LeaveState, PublicAddresses, RETURN, SET_ADDRESSES, UPDATE,
 };
 use std::time::SystemTime;
 
@@ -37,11 +37,7 @@ pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result
         IngressCommand::Inspect(format) => {
             print_objects(&[client.v1(&INGRESS, &[]).send().await?], &format)
         }
-        IngressCommand::Leave { node, seconds } => {
-            departure::leave(client, &node, Some(seconds), |text| eprintln!("{node}: {text}"))
-                .await?;
-            print(&format!("{node}\n"))
-        }
+        IngressCommand::Leave { node, seconds } => leave(client, &node, seconds).await,
         IngressCommand::Return { node } => {
             let found: Node = client.get(&["nodes", &node]).json().await?;
             client.v1(&RETURN, &[&found.id]).send().await?;
@@ -56,6 +52,17 @@ pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result
             client.v1(&UPDATE, &[]).body(&update).send().await
         }
     }
+}
+
+/// Succeeds only if no visitor comes any more, so that `shoal ingress leave NODE && poweroff` is safe.
+async fn leave(client: &Client, node: &str, seconds: u64) -> Result<()> {
+    let say = |text: &str| eprintln!("{node}: {text}");
+    if departure::leave(client, node, Some(seconds), say).await? == LeaveState::Left {
+        return print(&format!("{node}\n"));
+    }
+    Err(CliError::Refused(format!(
+        "visitors still come to node `{node}`. It goes on leaving; `shoal ingress return {node}` ends that"
+    )))
 }
 
 async fn ls(client: &Client, args: &TableArgs) -> Result<()> {

@@ -116,7 +116,7 @@ impl Cluster {
     /// restarted, and also if nothing happens for some minutes.
     pub(super) async fn leave_entrance(&self, node: &Node) -> Result<()> {
         let tell = |text: &str| say(&name(node), text);
-        unless_too_old(departure::leave(&self.client, &node.id, None, tell).await)
+        unless_too_old(departure::leave(&self.client, &node.id, None, tell).await.map(drop))
     }
 
     /// Waits until the node is in service again, so that the next one can leave.
