@@ -122,10 +122,13 @@ has_booted_since() {
 
 # Returns after the next boot.
 reboot_machine() {
-    local before
+    local before process
     before=$(boot_id "$1")
+    process=$(cat "$LAB/m$1/pid")
     # The shutdown may end the command before it has its answer.
     on "$1" systemctl reboot || true
+    # At its end systemd stops every process. One that has entered just then stops its nsenter, and the machine never ends.
+    eventually test ! -e "/proc/$process"
     eventually has_booted_since "$1" "$before"
     "$here/machines.sh" wait "$1"
 }
