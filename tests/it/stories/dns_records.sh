@@ -95,7 +95,7 @@ follows() {
   shoal ingress leave "${rest[1]}"
   is "$(address "${rest[0]}")" cached
   # The last one stays.
-  shoal ingress leave "${rest[0]}"
+  refused 'visitors still come' shoal ingress leave "${rest[0]}"
   has "$(address "${rest[0]}")" published shop.example.org
   all_answer
 }

@@ -1,7 +1,7 @@
 //! When a node that leaves the set may stop its proxy.
 
 use super::floating::is_moving_from;
-use crate::rules::records::sends_visitors_to;
+use crate::rules::records::{self, sends_visitors_to};
 use crate::store::State;
 use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, Standing};
 use shoal_model::{NodeId, Timestamp};
@@ -31,7 +31,10 @@ pub(crate) fn progress(
         (Some(_), _) if entrance.in_service().contains(&node_id) => return LeaveProgress::Last,
         (Some(member), _) => (awaited(state, entrance, node_id, now), member.since),
     };
-    let Some(awaited) = awaited else { return LeaveProgress::Left };
+    let Some(awaited) = awaited else {
+        let is_last = is_last_of_a_way(state, entrance, node_id);
+        return if is_last { LeaveProgress::Last } else { LeaveProgress::Left };
+    };
     let time_left = entrance.settings.leave_timeout.saturating_sub(now.since(since));
     if time_left.is_zero() {
         return LeaveProgress::TimedOut(awaited);
@@ -51,6 +54,20 @@ fn awaited(state: &State, entrance: &Entrance, node_id: NodeId, now: Timestamp) 
         is_balancer_behind(entrance, member, now).then_some(Awaited::LoadBalancer),
     ];
     clauses.into_iter().flatten().next()
+}
+
+/// Whether visitors go on coming to a node that is out of service, because no node in service has a confirmed address or
+/// can hold a floating address.
+fn is_last_of_a_way(state: &State, entrance: &Entrance, node_id: NodeId) -> bool {
+    let is_published = || {
+        let published = records::target(state).addresses;
+        entrance.addresses_of(node_id).any(|address| published.contains(&address))
+    };
+    entrance
+        .floating
+        .values()
+        .any(|floating| !floating.is_removed && floating.holder == Some(node_id))
+        || (records::settings(state).is_some() && is_published())
 }
 
 /// Whether the node has returned from its last absence so far that the next one can leave.
