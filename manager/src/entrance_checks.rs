@@ -6,6 +6,7 @@
 //! without its daemon.
 
 use crate::context::Context;
+use crate::netfeed::NetFeeds;
 use crate::rules::entrance::{self, Evidence, Verdict};
 use crate::rules::ingress_ports::Standings;
 use crate::rules::{IdSource, Moment, Pass};
@@ -18,7 +19,7 @@ use shoal_model::ingress_check::{CheckProxy, ConnectToIngress, PROXY_TIMEOUT, Pr
 use shoal_model::route::RouteTls;
 use shoal_model::{Node, NodeId, NodeState, Timestamp};
 use shoal_transport::query::Nodes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -41,6 +42,7 @@ pub(crate) async fn run(context: Context, nodes: Option<Nodes>) {
         let checks = Checks {
             nodes: nodes.clone(),
             ports: term.ingress.subscribe(),
+            netfeeds: term.netfeeds.clone(),
             known: BTreeMap::new(),
             jobs: Jobs::default(),
         };
@@ -53,6 +55,7 @@ struct Checks {
     nodes: Option<Nodes>,
     /// What `ingress_checks` finds out about firewalls and load balancers.
     ports: watch::Receiver<Standings>,
+    netfeeds: NetFeeds,
     /// The watched nodes that are not down.
     known: BTreeMap<NodeId, Known>,
     jobs: Jobs<(NodeId, Probe), Outcome>,
@@ -177,17 +180,21 @@ impl Checks {
             let known = self.known.get(&node.id);
             (node.id, known.map_or(unasked, |known| known.evidence(node, now, wall)))
         };
-        let mut all: BTreeMap<_, _> = alive.iter().map(of_node).collect();
-        for (node_id, standing) in self.ports.borrow().iter() {
+        let mut all: BTreeMap<NodeId, Evidence> = alive.iter().map(of_node).collect();
+        let serving = all.iter().filter(|(_, evidence)| evidence.verdict == Some(Verdict::Serves));
+        let serving: BTreeSet<NodeId> = serving.map(|(node_id, _)| *node_id).collect();
+        let standings = self.ports.borrow().clone();
+        let has_outage = standings.values().any(|standing| !standing.outages.is_empty());
+        let suspects = if has_outage { self.netfeeds.suspects() } else { BTreeMap::new() };
+        let is_needed = |tls| state.routes().any(|route| route.spec.options.tls == tls);
+        for (node_id, standing) in &standings {
+            let mut ports =
+                std::iter::zip([RouteTls::Off, RouteTls::Required], standing.blocked_ports());
+            let is_blocked = ports.any(|(tls, is_blocked)| is_blocked && is_needed(tls))
+                || entrance::is_cut_off(state, &standings, &suspects, &serving, *node_id);
             let evidence = all.entry(*node_id).or_default();
             evidence.is_balanced |= standing.is_balanced;
-            evidence.is_blocked = Some(
-                std::iter::zip([RouteTls::Off, RouteTls::Required], standing.blocked_ports()).any(
-                    |(tls, is_blocked)| {
-                        is_blocked && state.routes().any(|route| route.spec.options.tls == tls)
-                    },
-                ),
-            );
+            evidence.is_blocked = Some(is_blocked);
         }
         all
     }

@@ -214,6 +214,11 @@ fn root_no_new_connection_to_a_floating_address_fails_while_each_ingress_node_re
 }
 
 #[test]
+fn root_a_node_with_a_hung_proxy_or_without_the_mesh_is_out_of_service() {
+    https(3, 1, "in_service faults");
+}
+
+#[test]
 fn root_no_request_of_a_route_fails_in_twenty_rolling_updates() {
     https(3, 2, "https updates");
 }

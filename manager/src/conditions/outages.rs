@@ -2,6 +2,7 @@
 
 use super::inputs::{About, Finding, Inputs, listed};
 use super::replicas::start_period;
+use crate::rules::entrance::lacks_path;
 use crate::rules::task::serves;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::ingress::Outage;
@@ -41,11 +42,12 @@ pub(super) fn unanswered(
     let may_start =
         |tasks: &[&Task]| !has_begun && tasks.iter().any(|task| is_starting(inputs, task));
     let name = &about.name;
+    let about_service = |command: &str| format!("shoal {command} {}", about.argument());
     let (cause, command) = if serving.is_empty() {
         if may_start(&others) {
             return None;
         }
-        (format!("no task of service `{name}` is ready"), "svc explain")
+        (format!("no task of service `{name}` is ready"), about_service("svc explain"))
     } else {
         let standings = inputs.memory.ingress.values();
         let outages = standings
@@ -55,15 +57,33 @@ pub(super) fn unanswered(
             Vec::from_iter(outages.filter(|outage| outage.has_answered || !may_start(&serving)));
         routes.retain(|route| outages.iter().any(|outage| outage.port == route.port));
         let port = routes.first()?.port;
-        (words(outages.iter().find(|outage| outage.port == port)?, name), "svc logs --tail 50")
+        let outage = outages.iter().find(|outage| outage.port == port)?;
+        match nodes_without_path(inputs, outage) {
+            Some(nodes) => (
+                format!("there is no path through the mesh from {nodes} to service `{name}`"),
+                "shoal net check".to_owned(),
+            ),
+            None => (words(outage, name), about_service("svc logs --tail 50")),
+        }
     };
     let reason = format!("no task answers for {}: {cause}", named(&routes));
-    let finding = about.warning(
-        Kind::RouteUnanswered,
-        &reason,
-        &format!("shoal {command} {}", about.argument()),
-    );
+    let finding = about.warning(Kind::RouteUnanswered, &reason, &command);
     Some(finding.graded(Severity::Critical, true).after(OUTAGE_GRACE))
+}
+
+/// The names of the nodes that report this outage, if a broken path explains it on each of them.
+fn nodes_without_path(inputs: &Inputs<'_>, outage: &Outage) -> Option<String> {
+    let is_same =
+        |other: &&Outage| (other.service_id, other.port) == (outage.service_id, outage.port);
+    let mut names = Vec::new();
+    for (node_id, standing) in &inputs.memory.ingress {
+        let Some(own) = standing.outages.iter().find(is_same) else { continue };
+        if !lacks_path(inputs.state, &inputs.memory.suspects, *node_id, own) {
+            return None;
+        }
+        names.push(format!("`{}`", inputs.state.node_name(*node_id)));
+    }
+    Some(listed(names))
 }
 
 /// The steps before the program runs, such as a pull, are for `replicas_missing` to judge.

@@ -109,5 +109,26 @@ lossless() {
   no_match -v ' 200$' visits.log
 }
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+# A node whose proxy hangs, or has lost its way to the tasks, is out of service, and `status` names it.
+faults() {
+  # shellcheck disable=SC2329 # Another function runs it by its name.
+  status() { shoal status || true; }
+  for node in manager1 manager2 manager3; do shoal ingress address $node "${address[$node]}"; done
+  soon has ago shoal ingress ls
+  local keeper netd
+  keeper=$(pgrep -f "proxy-keeper --run-root $HOSTS/manager2/")
+  netd=$(pgrep -f "netd --run-root $HOSTS/manager3/")
+  kill -STOP "$(pgrep -P "$keeper")"
+  soon is 'serving failed serving' standings
+  soon has 'the proxy for routes does not run on `manager2`' status
+  soon is 'serving serving serving' standings
+  kill -STOP "$netd"
+  soon is 'serving serving blocked' standings
+  soon has 'no path through the mesh from `manager3` to service `shop`' status
+  kill -CONT "$netd"
+  soon is 'serving serving serving' standings
+}
+
 for part; do $part; done
 [ ! -e visits.log ] || lossless

@@ -6,6 +6,7 @@
 //!
 //! * `members` says which nodes run a proxy, and what those tell a load balancer.
 //! * `standings` turns the checks of proxies into standings, and damps a node that flaps.
+//! * `paths` finds the nodes whose proxies have lost their way to tasks.
 //! * `leaving` says how far a node has come with leaving.
 //! * `floating` chooses the holder of each floating address, and `floating_settings` adds, removes and shows them.
 //! * `changes` checks and applies what users ask for.
@@ -15,6 +16,7 @@ pub(crate) mod floating;
 mod floating_settings;
 mod leaving;
 mod members;
+mod paths;
 mod standings;
 #[cfg(test)]
 mod tests;
@@ -24,6 +26,7 @@ pub(crate) use floating_settings::{floating_views, forget_holders, own_addresses
 pub(crate) use leaving::{is_settled, progress};
 pub use members::is_ingress_node;
 pub(crate) use members::{assumed, is_followed, is_out_of_service, runs_proxy, unchecked};
+pub(crate) use paths::{is_cut_off, lacks_path};
 pub(crate) use standings::{Evidence, Verdict, settle, watched};
 
 use crate::store::State;

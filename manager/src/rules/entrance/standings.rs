@@ -25,7 +25,7 @@ pub(crate) struct Evidence {
     /// A check of the node has ended, with whatever result.
     pub(crate) is_checked: bool,
     pub(crate) verdict: Option<Verdict>,
-    /// Whether visitors are kept from a port that routes need, if that is known.
+    /// Whether visitors are kept from a port that routes need, or the proxy from its tasks, if that is known.
     pub(crate) is_blocked: Option<bool>,
     pub(crate) is_balanced: bool,
     /// The node's daemon has not started before this time.

@@ -146,7 +146,8 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
             format!("it returns after a restart, or in {} s", departure.until.since(now).as_secs())
         }
         _ if member.standing == Standing::Blocked => {
-            "a firewall keeps visitors out: see `shoal status`".to_owned()
+            "a firewall keeps visitors out, or it has no path to tasks: see `shoal status`"
+                .to_owned()
         }
         _ if member.standing == Standing::Recovering => {
             format!("it must serve for another {} s", member.steady_at.since(now).as_secs() + 1)
