@@ -30,7 +30,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(1);
 const DOCKERFILE: &str = r#"FROM busybox:latest
 RUN mkdir /www && seq 1000 >/www/dependencies
 COPY page .
-RUN cp page /www/index.html
+RUN cat page >/www/index.html
 CMD ["sh", "-c", "trap exit TERM; httpd -f -p 80 -h /www & wait"]
 "#;
 const COMPOSE_FILE: &str = r#"services:
@@ -39,7 +39,8 @@ const COMPOSE_FILE: &str = r#"services:
     x-routes: ["shop.localhost:80,tls=off"]
 "#;
 /// Gets the socket, the folder and the number of the release. The port is the host's own: Swarm's mesh needs IPVS in the kernel.
-const SWARM_RELEASE: &str = r#"export DOCKER_HOST="unix://$0" DOCKER_BUILDKIT=1
+/// The client is the one that comes with Debian's `dockerd`, because a newer one needs a plugin for BuildKit.
+const SWARM_RELEASE: &str = r#"export DOCKER_HOST="unix://$0" DOCKER_BUILDKIT=1 PATH=/usr/bin:$PATH
     image=$(docker build -q "$1")
     if [ "$2" = 0 ]; then
         docker service create -q --no-resolve-image --name web -p mode=host,published=80,target=80 "$image"
