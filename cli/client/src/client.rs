@@ -19,7 +19,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
+use shoal_model::level;
 pub(crate) use shoal_wire::docker::system::AuthConfig;
+use shoal_wire::docker::system::Version;
 use shoal_wire::docker::value::{ErrorResponse, Updated};
 use shoal_wire::v1::limit::Limit;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
@@ -100,6 +102,14 @@ impl Client {
         let manager = Self { task: None, ..self.clone() };
         let query = v1::service::TunnelQuery { port: port.and_then(std::num::NonZeroU16::new) };
         manager.v1(&v1::service::TUNNEL, &[task]).query(&query).raw().upgrade().await
+    }
+
+    /// Whether the daemon is one of 0.1.0, by the feature level that it supports.
+    pub(crate) async fn is_old_daemon(&self) -> Result<bool> {
+        let version: Version = self.get(&["version"]).json().await?;
+        let mut levels =
+            version.components.iter().filter_map(|part| part.details.get("FeatureLevel"));
+        Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level::V0_2)))
     }
 
     /// Whether the daemon has answered any request of this client.

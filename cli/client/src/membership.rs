@@ -16,9 +16,3 @@ struct Info {
 pub(crate) async fn membership(client: &Client) -> Result<SwarmInfo> {
     Ok(client.get(&["info"]).json::<Info>().await?.swarm)
 }
-
-/// Whether the daemon is a manager of 0.1.0. Every later one tells the feature level of its cluster.
-pub(crate) async fn is_old_manager(client: &Client) -> Result<bool> {
-    let own = membership(client).await?;
-    Ok(own.control_available && own.nodes.is_some() && own.feature_level.is_none())
-}

@@ -7,7 +7,6 @@ use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
-use crate::membership::is_old_manager;
 use crate::spec::parse;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use shoal_compose::{Condition, Service, Stack};
@@ -76,7 +75,7 @@ async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result
     let answer = client.v1(&DEPLOY, &[name]).body(&request).send().await;
     let is_refused =
         matches!(answer, Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. }));
-    if !is_refused || !is_old_manager(client).await.unwrap_or(false) {
+    if !is_refused || !client.is_old_daemon().await.unwrap_or(false) {
         return answer;
     }
     request.release = Default::default();

@@ -6,7 +6,6 @@ use crate::args::volume::{BackupsArgs, ChoiceFlags, FetchArgs, Prefer, RestoreAr
 use crate::client::{Client, protocol};
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::membership::is_old_manager;
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, volumes};
 use crate::spec::parse;
@@ -44,7 +43,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
         volume: args.volume.clone(),
         node: args.node.clone(),
     };
-    let is_old = is_old_manager(client).await?;
+    let is_old = client.is_old_daemon().await?;
     if is_old && query.from.is_none() {
         return Err(CliError::refused(
             "the daemon is too old to find the volume's repository: upgrade it, or name the repository with --from",
