@@ -19,11 +19,10 @@ pub(super) fn of_cluster(inputs: &Inputs<'_>) -> Vec<Option<Finding>> {
         names.sort_by(|one, other| one.name.cmp(&other.name));
         names
     };
-    let failing = failing(inputs, &with(NameState::Failing));
-    vec![
-        taken(inputs, &with(NameState::Taken)),
-        failing.or(waiting(inputs, &with(NameState::Waiting))),
-    ]
+    let failing = failing(inputs, &with(NameState::Failing))
+        .or_else(|| waiting(inputs, &with(NameState::Waiting)))
+        .or_else(|| stranded(inputs, &with(NameState::Published)));
+    vec![taken(inputs, &with(NameState::Taken)), failing]
 }
 
 fn taken(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
@@ -65,6 +64,27 @@ fn waiting(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
     Some(about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE))
+}
+
+/// The records name only nodes that are out of service, although others serve.
+fn stranded(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
+    let entrance = inputs.state.entrance()?;
+    let serving = entrance.in_service();
+    let addresses = target(inputs.state).addresses;
+    let is_found = serving.iter().any(|id| entrance.addresses.contains_key(id))
+        || addresses.iter().any(|address| entrance.floating.contains_key(address));
+    if is_found || serving.is_empty() || names.is_empty() {
+        return None;
+    }
+    let reason = format!(
+        "the DNS records of {} name no node in service: confirm the public address of {} with \
+         `shoal ingress address`",
+        quoted(names),
+        listed(serving.iter().map(|id| format!("`{}`", inputs.state.node_name(*id))))
+    );
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    let finding = about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls");
+    Some(finding.graded(Severity::Critical, addresses.is_empty()).after(GRACE))
 }
 
 fn quoted(names: &[&DnsName]) -> String {

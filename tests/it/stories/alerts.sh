@@ -326,6 +326,12 @@ records() {
     patiently is 2 count '^began dns_records_failing' team.alerts
     shoal cert config --dns-algorithm hmac-sha256
     ended dns_records_failing cluster
+
+    shoal node update --label-add shoal.ingress=true worker1
+    shoal node update --availability drain manager1
+    patiently is 3 count '^began dns_records_failing' team.alerts
+    shoal ingress address worker1 203.0.113.2
+    ended dns_records_failing cluster
 }
 
 volumes() {
