@@ -1,11 +1,12 @@
 //! Asks the ingress nodes whether visitors get through, and has each node's ports tried by another node.
 //!
-//! The results are in [`Context::ingress`], from where `conditions` reads them. They live in the leader's memory only.
+//! The results are in [`Context::ingress`], from where `conditions` and `entrance_checks` read them. They live in the leader's memory only.
 
 use crate::conditions::is_reported_closed;
 use crate::context::Context;
 use crate::netfeed::is_ingress_node;
 use crate::rules::ingress_ports::{NodeWatch, Standings};
+use crate::rules::records;
 use crate::runner;
 use crate::store::State;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -21,8 +22,8 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 const PERIOD: Duration = Duration::from_secs(5);
 const NODES_AT_ONCE_MAX: usize = 64;
 
-/// A node's own answer, and whether another node has reached its ports.
-type Answers = (IngressCheck, Option<[bool; 2]>);
+/// A node's own answer, whether another node has reached its ports, and which of its confirmed addresses answer.
+type Answers = (IngressCheck, Option<[bool; 2]>, BTreeMap<IpAddr, bool>);
 
 /// Checks whenever this manager leads, until it stops.
 pub(crate) async fn run(context: Context, nodes: Nodes) {
@@ -57,10 +58,11 @@ async fn check_in_rounds(context: &Context, nodes: &Nodes) {
                 wanted.contains(id) && state.node(*id).is_some_and(|node| !node.is_down())
             });
             for (id, answers) in answered {
-                let Some((check, reached)) = answers else { continue };
+                let Some((check, reached, addresses)) = answers else { continue };
                 let mut standing =
                     watches.entry(id).or_default().observe(check, reached, started.elapsed());
                 standing.outages.retain(|outage| state.service(outage.service_id).is_some());
+                standing.addresses = addresses;
                 standings.insert(id, standing);
             }
         });
@@ -87,7 +89,25 @@ async fn ask(nodes: &Nodes, state: &State, id: NodeId) -> Option<Answers> {
         None => None,
     };
     let check = timeout(CheckIngress.deadline() * 3, nodes.ask(Some(id), &CheckIngress)).await;
-    Some((check.ok()?.ok()?, reached))
+    let check = check.ok()?.ok()?;
+    Some((check, reached, try_addresses(nodes, state, id).await))
+}
+
+/// Tries the addresses that DNS records may name. One that the leader does not reach is tried by its own node too, since a
+/// firewall may keep only the leader out.
+async fn try_addresses(nodes: &Nodes, state: &State, id: NodeId) -> BTreeMap<IpAddr, bool> {
+    let entrance = state.entrance().filter(|_| records::settings(state).is_some());
+    let addresses = entrance.map(|entrance| Vec::from_iter(entrance.addresses_of(id)));
+    let mut tried = BTreeMap::new();
+    for address in addresses.unwrap_or_default() {
+        let question = ConnectToIngress(address);
+        let mut ports = nodes.ask(None, &question).await;
+        if ports == Ok([false; 2]) && nodes.own_id != Some(id) {
+            ports = nodes.ask(Some(id), &question).await;
+        }
+        tried.extend(ports.ok().map(|ports| (address, ports.contains(&true))));
+    }
+    tried
 }
 
 /// The node that tries the ports of node `id`, and the address. That is the leader, or else a manager, or else a worker.

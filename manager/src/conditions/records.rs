@@ -1,6 +1,7 @@
 //! The rules for the DNS records of the routes' names. Each has one condition for all names, as they share their cause.
 
 use super::inputs::{Finding, GRACE, Inputs, MINUTE, listed};
+use crate::rules::ingress_ports::silent_addresses;
 use crate::rules::records::{settings, state_of, target};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::dns_name::{DnsName, NameState};
@@ -21,7 +22,8 @@ pub(super) fn of_cluster(inputs: &Inputs<'_>) -> Vec<Option<Finding>> {
     };
     let failing = failing(inputs, &with(NameState::Failing))
         .or_else(|| waiting(inputs, &with(NameState::Waiting)))
-        .or_else(|| stranded(inputs, &with(NameState::Published)));
+        .or_else(|| stranded(inputs, &with(NameState::Published)))
+        .or_else(|| silent(inputs));
     vec![taken(inputs, &with(NameState::Taken)), failing]
 }
 
@@ -85,6 +87,22 @@ fn stranded(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     let about = inputs.about(Subject::Cluster, "cluster", None);
     let finding = about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls");
     Some(finding.graded(Severity::Critical, addresses.is_empty()).after(GRACE))
+}
+
+/// Such an address stays in the records. The operator has confirmed it, and visitors may reach what the cluster can't.
+fn silent(inputs: &Inputs<'_>) -> Option<Finding> {
+    let silent = silent_addresses(&inputs.memory.ingress);
+    silent.first()?;
+    let named = silent.iter().map(|(node_id, address)| {
+        format!("`{address}` of node `{}`", inputs.state.node_name(*node_id))
+    });
+    let reason = format!(
+        "no proxy answers at the confirmed address {}, so visitors who follow the DNS records may wait \
+         in vain: correct it with `shoal ingress address`",
+        listed(named)
+    );
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    Some(about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE * 2))
 }
 
 fn quoted(names: &[&DnsName]) -> String {

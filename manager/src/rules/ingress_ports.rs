@@ -8,6 +8,7 @@ use shoal_model::NodeId;
 use shoal_model::ingress::Outage;
 use shoal_model::ingress_check::{IngressCheck, PortAccess};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// How long a port that no other node has ever reached may wait for its first visitor.
@@ -26,6 +27,8 @@ pub struct Standing {
     pub outages: Vec<Outage>,
     /// See [`shoal_model::entrance::Member::is_balanced`].
     pub is_balanced: bool,
+    /// For each confirmed address that has been tried, whether a port of a proxy answers there.
+    pub addresses: BTreeMap<IpAddr, bool>,
 }
 
 impl Standing {
@@ -33,6 +36,21 @@ impl Standing {
     pub(crate) fn blocked_ports(&self) -> [bool; 2] {
         self.closed.map(|barrier| matches!(barrier, Some(Barrier::Firewall | Barrier::Network)))
     }
+}
+
+/// The confirmed addresses at which no proxy answers, although their nodes have one. An address counts only if another of its
+/// family answers, because some networks let no machine reach their own public addresses.
+pub(crate) fn silent_addresses(standings: &Standings) -> Vec<(NodeId, IpAddr)> {
+    let with_proxy = standings.iter().filter(|(_, standing)| standing.closed == [None; 2]);
+    let tried = with_proxy.flat_map(|(node_id, standing)| {
+        standing.addresses.iter().map(move |(address, answers)| (*node_id, *address, *answers))
+    });
+    let (answering, silent): (Vec<_>, Vec<_>) = tried.partition(|(.., answers)| *answers);
+    let is_testable = |address: IpAddr| {
+        answering.iter().any(|(_, other, _)| other.is_ipv4() == address.is_ipv4())
+    };
+    let silent = silent.into_iter().map(|(node_id, address, _)| (node_id, address));
+    silent.filter(|(_, address)| is_testable(*address)).collect()
 }
 
 /// What closes a port.
@@ -103,7 +121,12 @@ impl NodeWatch {
             let is_reached = reached.map(|reached| reached[port]);
             self.0[port].observe(check.firewall[port], is_reached, health.arrivals[port], now)
         });
-        Standing { closed, problem: None, outages: health.outages, is_balanced: health.is_balanced }
+        Standing {
+            closed,
+            outages: health.outages,
+            is_balanced: health.is_balanced,
+            ..Standing::default()
+        }
     }
 }
 
@@ -206,5 +229,19 @@ mod tests {
         check(NodeWatch::inherited(false), "o?7 c?7", ".F");
         // The machine has rebooted, and its firewall came back without the port.
         check(NodeWatch::inherited(false), "c?0", "F");
+    }
+
+    #[test]
+    fn an_address_is_silent_only_if_another_of_its_family_answers() {
+        let address = |text: &str| text.parse::<IpAddr>().unwrap();
+        let node = |number, tried: [(&str, bool); 2]| {
+            let addresses = tried.map(|(text, answers)| (address(text), answers)).into();
+            (NodeId::from_bits(number), Standing { addresses, ..Standing::default() })
+        };
+        let standings = Standings::from([
+            node(1, [("192.0.2.1", true), ("2001:db8::1", false)]),
+            node(2, [("192.0.2.22", false), ("2001:db8::2", false)]),
+        ]);
+        assert_eq!(silent_addresses(&standings), [(NodeId::from_bits(2), address("192.0.2.22"))]);
     }
 }

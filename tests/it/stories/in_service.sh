@@ -128,6 +128,12 @@ faults() {
   soon has 'no path through the mesh from `manager3` to service `shop`' status
   kill -CONT "$netd"
   soon is 'serving serving serving' standings
+
+  name_server example.org
+  shoal cert config --dns-server "${address[worker1]}:5353" --dns-key shoal:tsig
+  shoal ingress dns enable
+  has "${address[manager2]} is no longer confirmed" shoal ingress address manager2 "${address[manager2]}2"
+  soon has "no proxy answers at the confirmed address \`${address[manager2]}2\`" status
 }
 
 for part; do $part; done

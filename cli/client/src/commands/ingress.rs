@@ -29,9 +29,7 @@ pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result
         IngressCommand::Ls(args) => ls(client, &args).await,
         IngressCommand::Floating(command) => floating::dispatch(client, command).await,
         IngressCommand::Address { node, addresses, rm: _ } => {
-            let body = PublicAddresses { addresses };
-            client.v1(&SET_ADDRESSES, &[&node]).body(&body).send().await?;
-            print(&format!("{node}\n"))
+            confirm(client, &node, addresses).await
         }
         IngressCommand::Dns(command) => super::dns::dispatch(client, command).await,
         IngressCommand::Inspect(format) => {
@@ -52,6 +50,23 @@ pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result
             client.v1(&UPDATE, &[]).body(&update).send().await
         }
     }
+}
+
+/// Names the addresses that the node no longer has, because the user may have meant to add one.
+async fn confirm(client: &Client, node: &str, addresses: Vec<String>) -> Result<()> {
+    let id = client.get(&["nodes", node]).json::<Node>().await?.id;
+    let confirmed = async || {
+        let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
+        let own = nodes.into_iter().find(|found| found.id == id);
+        Ok::<_, CliError>(own.map(|own| own.addresses).unwrap_or_default())
+    };
+    let before = confirmed().await?;
+    client.v1(&SET_ADDRESSES, &[&id]).body(&PublicAddresses { addresses }).send().await?;
+    let after = confirmed().await?;
+    for address in before.iter().filter(|address| !after.contains(address)) {
+        eprintln!("{node}: {address} is no longer confirmed");
+    }
+    print(&format!("{node}\n"))
 }
 
 /// Succeeds only if no visitor comes any more, so that `shoal ingress leave NODE && poweroff` is safe.
