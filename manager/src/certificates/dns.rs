@@ -1,13 +1,18 @@
 //! Writes the TXT record of a DNS-01 challenge: at the cluster's provider of DNS, or through a hook.
+//!
+//! DNS applies no wildcard to a name once a record exists below it (RFC 4592). So a record at `_acme-challenge` would
+//! take the address from a name that lives on a wildcard. The value then goes to that wildcard, which answers for
+//! `_acme-challenge` too.
 
 use crate::context::Context;
-use crate::providers::{AccessError, Edit, ProviderError, secret_text};
+use crate::providers::{AccessError, Dns, Edit, ProviderError, Zone, secret_text};
 use shoal_http::{Client, Payload, Request, Url, successful};
 use shoal_model::certificate::DnsProvider;
 use shoal_model::dns_record::{Record, RecordData};
 use shoal_model::error::chain;
 use std::time::Duration;
 use tokio::time::timeout;
+use tracing::warn;
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(10);
@@ -18,6 +23,15 @@ pub(super) struct Proof<'a> {
     pub(super) host: &'a str,
     pub(super) value: &'a str,
     pub(super) adds: bool,
+}
+
+/// Where the value was written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// At `_acme-challenge`, or at the end of its aliases.
+    Own,
+    /// At a wildcard. It counts only for as long as the host has no records of its own.
+    Wildcard,
 }
 
 /// The record of a challenge was not written.
@@ -34,6 +48,11 @@ enum Cause {
     Provider(#[from] ProviderError),
     #[error(transparent)]
     HookSecret(#[from] AccessError),
+    #[error(
+        "it would take the address from `{name}`, which lives on `{wildcard}`, an alias that leads out of the \
+         provider's zones: give `{name}` a record of its own"
+    )]
+    ForeignWildcard { name: String, wildcard: String },
     #[error("{reason}")]
     HookUrl { reason: String },
     #[error("the hook can't be reached: {cause}")]
@@ -52,8 +71,12 @@ impl RecordError {
 }
 
 impl Proof<'_> {
+    fn domain(&self) -> &str {
+        self.host.trim_start_matches("*.")
+    }
+
     fn record(&self) -> String {
-        format!("_acme-challenge.{}", self.host.trim_start_matches("*."))
+        format!("_acme-challenge.{}", self.domain())
     }
 
     /// Only a hook is called with `client`.
@@ -62,25 +85,93 @@ impl Proof<'_> {
         provider: &DnsProvider,
         context: &Context,
         client: &Client,
-    ) -> Result<(), RecordError> {
+    ) -> Result<Place, RecordError> {
         let done = if let DnsProvider::Hook { url, secret } = provider {
             let called = timeout(HOOK_TIMEOUT, self.call(context, client, url, secret.as_deref()));
-            called.await.unwrap_or(Err(Cause::HookSilent))
+            called.await.unwrap_or(Err(Cause::HookSilent)).map(|()| Place::Own)
         } else {
-            Box::pin(self.write(provider, context)).await.map_err(Cause::Provider)
+            Box::pin(self.write(provider, context)).await
         };
         done.map_err(|why| RecordError { record: self.record(), why })
     }
 
     /// The authority follows aliases, so the record belongs at their end.
-    async fn write(self, provider: &DnsProvider, context: &Context) -> Result<(), ProviderError> {
+    async fn write(self, provider: &DnsProvider, context: &Context) -> Result<Place, Cause> {
         let dns = context.providers.dns_at(provider, &context.store.view(), &context.clock)?;
         let (zone, name) = dns.follow_aliases(&self.record()).await?;
+        let is_alias = name != self.record();
+        let above = if is_alias { None } else { dns.wildcard_above(&zone, self.domain()).await? };
+        let Some((wildcard, records)) = above else {
+            self.edit(&dns, &zone, &name).await?;
+            return Ok(Place::Own);
+        };
+        if !self.adds {
+            // The host may have got records of its own in the meantime, so the value may be at both places.
+            self.edit(&dns, &zone, &name).await?;
+            return match self.edit_at_end(&dns, &wildcard).await {
+                Ok(()) | Err(ProviderError::NoZone { .. }) => Ok(Place::Own),
+                Err(err) => Err(err.into()),
+            };
+        }
+        if self.lives_on(&dns, &zone, &records).await? {
+            match self.edit_at_end(&dns, &wildcard).await {
+                Ok(()) => return Ok(Place::Wildcard),
+                Err(ProviderError::NoZone { .. }) => {
+                    return Err(Cause::ForeignWildcard {
+                        name: self.domain().to_owned(),
+                        wildcard,
+                    });
+                }
+                // A key may be limited to `_acme-challenge`. A short gap is better than a certificate that expires.
+                Err(ProviderError::Denied { .. }) => {
+                    warn!(name = self.domain(), wildcard, "a name has no address during its proof");
+                }
+                Err(err) => return Err(err.into()),
+            }
+        }
+        self.edit(&dns, &zone, &name).await?;
+        Ok(Place::Own)
+    }
+
+    /// Whether the host's domain does not exist, so that the wildcard with these records answers for all below it.
+    async fn lives_on(
+        self,
+        dns: &Dns,
+        zone: &Zone,
+        records: &[Record],
+    ) -> Result<bool, ProviderError> {
+        // Cloudflare hides a proxied alias from the authority, and takes no text beside it.
+        let is_hidden = |record: &Record| record.is_proxied && record.data.kind() == "CNAME";
+        let Some(first) = records.first().filter(|first| !is_hidden(first)) else {
+            return Ok(false);
+        };
+        for name in [self.domain().to_owned(), format!("*.{}", self.domain())] {
+            if !dns.list(zone, &name).await?.is_empty() {
+                return Ok(false);
+            }
+        }
+        // Records of other types, and those further below, also make a name exist. Only a question shows those.
+        Ok(dns.answers(&self.record(), &first.data).await.unwrap_or(true))
+    }
+
+    async fn edit_at_end(self, dns: &Dns, name: &str) -> Result<(), ProviderError> {
+        let (zone, end) = dns.follow_aliases(name).await?;
+        self.edit(dns, &zone, &end).await
+    }
+
+    async fn edit(self, dns: &Dns, zone: &Zone, name: &str) -> Result<(), ProviderError> {
         let data = RecordData::Text(self.value.to_owned());
+        let mut texts = dns.list(zone, name).await?;
+        texts.retain(|record| matches!(record.data, RecordData::Text(_)));
+        if texts.iter().any(|record| record.data == data) == self.adds {
+            return Ok(());
+        }
         if self.adds {
-            dns.change(&zone, &name, Edit { add: &[Record::new(data, TTL)], remove: &[] }).await
+            // A server gives all texts of a name the life of the newest.
+            let ttl = texts.first().map_or(TTL, |other| other.ttl);
+            dns.change(zone, name, Edit { add: &[Record::new(data, ttl)], remove: &[] }).await
         } else {
-            dns.change(&zone, &name, Edit { add: &[], remove: &[data] }).await
+            dns.change(zone, name, Edit { add: &[], remove: &[data] }).await
         }
     }
 

@@ -2,7 +2,7 @@
 //! take the next one.
 
 use super::authority::{disowns, is_final, is_gone, is_kind, words};
-use super::dns::{Proof, RecordError};
+use super::dns::{Place, Proof, RecordError};
 use super::objects::write;
 use super::plan::{self, Setback};
 use super::rotation::replace_account;
@@ -292,18 +292,24 @@ impl Attempt {
         self.save(|it| it.order.iter_mut().for_each(|it| it.challenge = Some(challenge.clone())))
             .await?;
         match dns {
-            Some(dns) => {
-                self.edit_record(&dns, &value, true)
-                    .await
-                    .map_err(|err| Setback::Passing(err.to_string()))?;
-                tokio::time::sleep(dns.wait).await;
-            }
+            Some(dns) => self.publish(&dns, &value).await.map_err(passing)?,
             None => {
                 self.await_ingress(self.certificate.meta.version).await?;
                 self.check().await?;
             }
         }
         Ok(offered.set_ready().await?)
+    }
+
+    /// Writes the record, and waits until all of the zone's servers should have it.
+    async fn publish(&self, dns: &DnsSettings, value: &str) -> Result<(), RecordError> {
+        let place = self.edit_record(dns, value, true).await?;
+        tokio::time::sleep(dns.wait).await;
+        // The name of a new route may have got its own records during the wait.
+        if place == Place::Wildcard && self.edit_record(dns, value, true).await? == Place::Own {
+            tokio::time::sleep(dns.wait).await;
+        }
+        Ok(())
     }
 
     async fn await_ingress(&self, version: Version) -> Result<(), Setback> {
@@ -351,7 +357,7 @@ impl Attempt {
         dns: &DnsSettings,
         value: &str,
         adds: bool,
-    ) -> Result<(), RecordError> {
+    ) -> Result<Place, RecordError> {
         let proof = Proof { host: &self.certificate.name, value, adds };
         let applied = proof.apply(&dns.provider, &self.context, &self.web.client).await;
         applied.inspect_err(|err| self.web.ask_wait(err.retry_after()))

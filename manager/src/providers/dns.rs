@@ -5,11 +5,12 @@ use super::api::{Account, Api, Dialect};
 use super::error::ProviderError;
 use super::hetzner::{self, Hetzner};
 use super::limit::Urgency;
-use super::message::alias_in;
+use super::message::{TYPE_CNAME, alias_in, type_of};
 use super::rfc2136::{Server, Signer};
 use super::zone::{Edit, Zone, is_name};
 use super::{cloudflare, resolver};
 use crate::consensus::WallClock;
+use crate::rules::records::wildcards_above;
 use crate::store::State;
 use parking_lot::Mutex;
 use shoal_http::{Client, Proxies, Trust};
@@ -184,12 +185,41 @@ impl Dns {
                     None => return Ok((zone, current)),
                 },
                 Err(err @ ProviderError::NoZone { .. }) => {
-                    resolver::alias_of(&current).await?.ok_or(err)?
+                    alias_in(&resolver::lookup(&current, TYPE_CNAME).await?).ok_or(err)?
                 }
                 Err(err) => return Err(err),
             };
         }
         Err(ProviderError::AliasLoop { name: name.to_owned() })
+    }
+
+    /// The nearest wildcard above `name` in the zone that has addresses or an alias, with those records. DNS applies it
+    /// to `name` only if neither that nor a name between them exists.
+    pub async fn wildcard_above(
+        &self,
+        zone: &Zone,
+        name: &str,
+    ) -> Result<Option<(String, Vec<Record>)>, ProviderError> {
+        for wildcard in wildcards_above(name, &zone.name) {
+            let mut records = self.list(zone, &wildcard).await?;
+            records.retain(|record| !matches!(record.data, RecordData::Text(_)));
+            if !records.is_empty() {
+                return Ok(Some((wildcard, records)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether a question for `name` is answered with a record of the type of `like`, perhaps from a wildcard. An API
+    /// can't tell, so the machine's resolver is asked instead.
+    pub async fn answers(&self, name: &str, like: &RecordData) -> Result<bool, ProviderError> {
+        let records = match &self.0 {
+            Backend::Server(server) => server.ask(name, type_of(like)).await?.records,
+            Backend::Cloudflare(_) | Backend::Hetzner(_) => {
+                resolver::lookup(name, type_of(like)).await?
+            }
+        };
+        Ok(!records.is_empty())
     }
 
     async fn send(&self, zone: &Zone, name: &str, edit: Edit<'_>) -> Result<(), ProviderError> {

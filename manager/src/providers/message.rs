@@ -67,6 +67,16 @@ pub(super) fn question(id: u16, flags: u16, name: &str, kind: u16) -> io::Result
     Ok([words(&[id, flags, 1, 0, 0, 0]), wire_name(name)?, words(&[kind, CLASS_IN])].concat())
 }
 
+/// The number of a record's type.
+pub(super) fn type_of(data: &RecordData) -> u16 {
+    match data {
+        RecordData::Address(IpAddr::V4(_)) => TYPE_A,
+        RecordData::Address(IpAddr::V6(_)) => TYPE_AAAA,
+        RecordData::Alias(_) => TYPE_CNAME,
+        RecordData::Text(_) => TYPE_TXT,
+    }
+}
+
 /// A record on the wire.
 pub(super) fn wire_record(
     name: &str,
@@ -74,14 +84,15 @@ pub(super) fn wire_record(
     ttl: Duration,
     data: &RecordData,
 ) -> io::Result<Vec<u8>> {
-    let (kind, value) = match data {
-        RecordData::Address(IpAddr::V4(address)) => (TYPE_A, address.octets().to_vec()),
-        RecordData::Address(IpAddr::V6(address)) => (TYPE_AAAA, address.octets().to_vec()),
-        RecordData::Alias(target) => (TYPE_CNAME, wire_name(target)?),
+    let kind = type_of(data);
+    let value = match data {
+        RecordData::Address(IpAddr::V4(address)) => address.octets().to_vec(),
+        RecordData::Address(IpAddr::V6(address)) => address.octets().to_vec(),
+        RecordData::Alias(target) => wire_name(target)?,
         RecordData::Text(text) => {
             let strings = text.as_bytes().chunks(STRING_BYTES_MAX);
             let counted = strings.flat_map(|string| [&[string.len() as u8][..], string].concat());
-            (TYPE_TXT, counted.collect())
+            counted.collect::<Vec<u8>>()
         }
     };
     let ttl = u32::try_from(ttl.as_secs()).map_err(io::Error::other)?.to_be_bytes().to_vec();

@@ -1,7 +1,8 @@
-//! Asks the machine's resolvers for an alias, which the C library's lookup of addresses can't do.
+//! Asks the machine's resolvers for records of one type, which the C library's lookup of addresses can't do.
 
 use super::error::ProviderError;
-use super::message::{Answer, NO_ERROR, NO_SUCH_NAME, TYPE_CNAME, alias_in, question};
+use super::message::{Answer, NO_ERROR, NO_SUCH_NAME, question};
+use shoal_model::dns_record::Record;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -12,21 +13,21 @@ const RESOLVERS_MAX: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(4);
 const RECURSION_DESIRED: u16 = 1 << 8;
 
-/// Where `name` points, if it is an alias.
-pub(super) async fn alias_of(name: &str) -> Result<Option<String>, ProviderError> {
+/// What the world sees at `name`.
+pub(super) async fn lookup(name: &str, kind: u16) -> Result<Vec<Record>, ProviderError> {
     let read = shoal_spawn::spawn_blocking(|| std::fs::read_to_string("/etc/resolv.conf")).await;
     let resolvers = resolvers_in(&read.ok().and_then(Result::ok).unwrap_or_default());
     // A packet may be lost, so each resolver is asked twice.
     for resolver in [resolvers.as_slice(); 2].concat() {
-        if let Ok(Ok(answer)) = timeout(TIMEOUT, ask(resolver, name)).await
+        if let Ok(Ok(answer)) = timeout(TIMEOUT, ask(resolver, name, kind)).await
             && matches!(answer.code, NO_ERROR | NO_SUCH_NAME)
         {
-            return Ok(alias_in(&answer.records));
+            return Ok(answer.records);
         }
     }
     Err(ProviderError::Unavailable {
         provider: "the leader's resolver".to_owned(),
-        cause: format!("`{name}` is in no zone of the provider, and its alias (CNAME) is unknown"),
+        cause: format!("it gives no answer about `{name}`"),
     })
 }
 
@@ -39,7 +40,7 @@ fn resolvers_in(text: &str) -> Vec<IpAddr> {
     if found.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { found }
 }
 
-async fn ask(resolver: IpAddr, name: &str) -> io::Result<Answer> {
+async fn ask(resolver: IpAddr, name: &str, kind: u16) -> io::Result<Answer> {
     let any: IpAddr = if resolver.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
@@ -48,7 +49,7 @@ async fn ask(resolver: IpAddr, name: &str) -> io::Result<Answer> {
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect((resolver, 53)).await?;
     let id: u16 = rand::random();
-    socket.send(&question(id, RECURSION_DESIRED, name, TYPE_CNAME)?).await?;
+    socket.send(&question(id, RECURSION_DESIRED, name, kind)?).await?;
     let mut buffer = vec![0; 4096];
     loop {
         let length = socket.recv(&mut buffer).await?;

@@ -150,7 +150,7 @@ impl Server {
         }
     }
 
-    async fn ask(&self, name: &str, kind: u16) -> Result<Answer, ProviderError> {
+    pub(super) async fn ask(&self, name: &str, kind: u16) -> Result<Answer, ProviderError> {
         let asked = async { Answer::parse(&self.send(&question(1, 0, name, kind)?).await?, name) };
         asked.await.map_err(|err| self.unavailable(&err))
     }

@@ -81,16 +81,8 @@ impl Attempt {
 
     async fn look(&self, dns: &Dns, zone: &Zone) -> Result<Found, ProviderError> {
         let mut found = Found { records: dns.list(zone, &self.name).await?, wildcard: None };
-        if !found.records.is_empty() {
-            return Ok(found);
-        }
-        for wildcard in records::wildcards_above(&self.name, &zone.name) {
-            let mut listed = dns.list(zone, &wildcard).await?;
-            listed.retain(|record| !matches!(record.data, RecordData::Text(_)));
-            if !listed.is_empty() {
-                found.wildcard = Some((wildcard, listed));
-                break;
-            }
+        if found.records.is_empty() {
+            found.wildcard = dns.wildcard_above(zone, &self.name).await?;
         }
         Ok(found)
     }

@@ -224,15 +224,28 @@ real_dns() {
   soon has ns.example.org outside dig +short "@$ingress" example.org NS
 }
 
+# A name that lives on a wildcard record keeps its address while its proof is in DNS.
+on_wildcard() {
+  local name=$1.apps.example.org
+  echo 503 0 chalZ >refuse
+  route "$name"
+  soon has '"' lookup "_acme-challenge.$name" TXT
+  is 192.0.2.1 lookup "$name" A
+  rm refuse
+  shoal cert renew "$name"
+  soon get "$name"
+  is '' lookup "_acme-challenge.$name" TXT
+}
+
 providers() {
   local api name
   real_dns
-  # This answers for every name without records, but is not the alias of any.
-  owner_adds '*.example.org' CNAME example.net.
+  owner_adds '*.apps.example.org' A 192.0.2.1
+  owner_adds '*.far.example.org' CNAME cdn.example.net.
   use_provider rfc2136 "$ingress" --dns-wait 0s --dns-all
-  shoal svc update -d --route-add rfc2136.example.net:8080 --route-add plain.example.org:8080 shop
+  route rfc2136.example.net
   soon get rfc2136.example.net
-  soon get plain.example.org
+  on_wildcard rfc2136
 
   for api in cloudflare hetzner; do
     owner_adds "_acme-challenge.$api.example.org" TXT '"theirs"'
@@ -244,8 +257,12 @@ providers() {
       --route-add "$api.example.org:8080" --route-add "$api.example.net:8080" shop
     for name in {a.,b.,}$api.example.org $api.example.net; do soon get "$name"; done
     is $((before + 3)) orders
+    on_wildcard $api
     cmp api.records before.records >&2
   done
+  route a.far.example.org
+  soon has 'a record of its own' cert a.far.example.org '{{.Problem}}'
+  shoal svc update -d --route-rm a.far.example.org shop
   no_match -v '^20' api.requests
 }
 
