@@ -69,7 +69,8 @@ refused 'only the proxy sets this header' change a.test:80,request-header=Conten
 refused 'which browsers refuse' change 'a.test:80,cors=*,cors-credentials'
 refused 'as browsers send it' change a.test:80,cors=https://app.test/
 refused '`rate-burst` needs a limit' change a.test:80,rate-burst=5
-refused '`error-status` needs `error-page`' change a.test:80,error-status=404
+refused 'route `a.test`: `error-status` needs `error-page`' change a.test:80,error-status=404
+refused 'route `a.test`: `5xx`: expected a status' change a.test:80,error-page=shop_oops,error-status=5xx
 refused 'config `missing` does not exist' change a.test:80,error-page=missing
 
 # A service without a route makes the pages of Traefik's middleware `errors`, on another node.

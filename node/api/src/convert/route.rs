@@ -1,7 +1,7 @@
 //! Reads and writes the routes of a service.
 
 use crate::body::Place;
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 use shoal_model::route::{
     BackendProtocol, ForwardAuth, Host, PathPrefix, RouteKey, RouteOptions, RouteSpec, RouteTls,
 };
@@ -18,9 +18,24 @@ pub(super) fn read_all(routes: Vec<wire::Route>, at: &Place) -> ApiResult<Vec<Ro
     Ok(routes)
 }
 
+/// Where a route stands in the request, and its name, which says more to the user than its number.
+struct RoutePlace<'a> {
+    at: &'a Place,
+    key: &'a RouteKey,
+}
+
+impl RoutePlace<'_> {
+    fn error(&self, field: &str, reason: impl std::fmt::Display) -> ApiError {
+        self.at.error(field, format!("route `{}`: {reason}", self.key))
+    }
+}
+
 fn read(route: wire::Route, at: &Place) -> ApiResult<RouteSpec> {
-    let host = |field, text: &str| text.parse::<Host>().map_err(|err| at.error(field, err));
+    let host = route.host.parse::<Host>().map_err(|err| at.error("Host", err))?;
     let path = route.path.parse::<PathPrefix>().map_err(|err| at.error("Path", err))?;
+    let key = RouteKey::new(host, path);
+    let at = &RoutePlace { at, key: &key };
+    let redirect = route.redirect.as_deref().map(str::parse::<Host>).transpose();
     let request_header = |(name, value)| RequestHeader { name, value, stage: Stage::AfterLogin };
     let options = RouteOptions {
         strip_prefix: route.strip_prefix,
@@ -39,7 +54,7 @@ fn read(route: wire::Route, at: &Place) -> ApiResult<RouteSpec> {
         sticky_cookie: route.sticky_cookie,
         body_bytes_max: route.max_body_bytes,
         stopped_page: route.stopped_page,
-        redirect: route.redirect.as_deref().map(|text| host("Redirect", text)).transpose()?,
+        redirect: redirect.map_err(|err| at.error("Redirect", err))?,
         request_headers: route.request_headers.into_iter().map(request_header).collect(),
         cors: route.cors.map(read_cors),
         compression: route.compress.then(Compression::default),
@@ -47,14 +62,13 @@ fn read(route: wire::Route, at: &Place) -> ApiResult<RouteSpec> {
         error_pages: read_error_pages(route.error_page, &route.error_statuses, at)?,
         ..RouteOptions::default()
     };
-    let key = RouteKey::new(host("Host", &route.host)?, path);
     Ok(RouteSpec { key, port: route.port, options, basic_auth: route.basic_auth })
 }
 
 fn read_forward_auth(
     address: Option<&str>,
     copy_headers: Vec<String>,
-    at: &Place,
+    at: &RoutePlace<'_>,
 ) -> ApiResult<Option<ForwardAuth>> {
     let Some(text) = address else {
         let stray = || at.error("AuthHeaders", "`auth-header` needs `forward-auth`");
@@ -96,7 +110,7 @@ fn read_rate_limit(limit: &wire::RouteRateLimit) -> RateLimit {
 fn read_error_pages(
     config: Option<String>,
     statuses: &[String],
-    at: &Place,
+    at: &RoutePlace<'_>,
 ) -> ApiResult<Option<ErrorPages>> {
     let Some(config) = config else {
         let stray = || at.error("ErrorStatuses", "`error-status` needs `error-page`");
