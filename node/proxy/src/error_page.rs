@@ -126,6 +126,9 @@ impl Pages {
         let Some(mut page) = page else { return failed };
         let (head, content) = failed.into_parts();
         copy(&KEPT_HEADERS, &head.headers, page.headers_mut());
+        if head.headers.contains_key(header::SET_COOKIE) {
+            headers::make_private(page.headers_mut());
+        }
         if let Content::Relayed(body, lease) = content {
             reply::drain(body, lease).await;
         }

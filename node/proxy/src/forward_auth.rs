@@ -83,29 +83,5 @@ pub(crate) fn pass_cookies(mut cookies: Vec<HeaderValue>, headers: &mut HeaderMa
     for cookie in cookies {
         headers.append(header::SET_COOKIE, cookie);
     }
-    make_private(headers);
-}
-
-/// The task does not know that its response now holds a session, which a shared cache would give to the next visitor.
-fn make_private(headers: &mut HeaderMap) {
-    let is_for_shared_caches = |directive: &[u8]| {
-        let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
-        ["", "public", "private", "s-maxage"]
-            .iter()
-            .any(|shared| name.eq_ignore_ascii_case(shared.as_bytes()))
-    };
-    let mut value = b"private".to_vec();
-    for directive in headers::items(headers, header::CACHE_CONTROL) {
-        if !is_for_shared_caches(directive) {
-            value.extend_from_slice(b", ");
-            value.extend_from_slice(directive);
-        }
-    }
-    let value = HeaderValue::from_bytes(&value).unwrap_or(HeaderValue::from_static("private"));
-    headers.insert(header::CACHE_CONTROL, value);
-    // Caches that know one of these prefer it.
-    remove_if(headers, |name| {
-        name.as_str().ends_with("-cache-control")
-            || matches!(name.as_str(), "surrogate-control" | "x-accel-expires")
-    });
+    headers::make_private(headers);
 }

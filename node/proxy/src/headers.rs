@@ -49,6 +49,30 @@ pub(crate) fn vary(headers: &mut HeaderMap, name: &'static str) {
     }
 }
 
+/// For a response to which the proxy has added cookies. They may hold a session, which a shared cache would give to the next visitor.
+pub(crate) fn make_private(headers: &mut HeaderMap) {
+    let is_for_shared_caches = |directive: &[u8]| {
+        let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
+        ["", "public", "private", "s-maxage"]
+            .iter()
+            .any(|shared| name.eq_ignore_ascii_case(shared.as_bytes()))
+    };
+    let mut value = b"private".to_vec();
+    for directive in items(headers, header::CACHE_CONTROL) {
+        if !is_for_shared_caches(directive) {
+            value.extend_from_slice(b", ");
+            value.extend_from_slice(directive);
+        }
+    }
+    let value = HeaderValue::from_bytes(&value).unwrap_or(HeaderValue::from_static("private"));
+    headers.insert(header::CACHE_CONTROL, value);
+    // Caches that know one of these prefer it.
+    remove_if(headers, |name| {
+        name.as_str().ends_with("-cache-control")
+            || matches!(name.as_str(), "surrogate-control" | "x-accel-expires")
+    });
+}
+
 /// Whether the body's framing is one that every parser reads alike.
 pub fn is_plainly_framed(headers: &HeaderMap) -> bool {
     let mut codings = items(headers, header::TRANSFER_ENCODING);

@@ -372,7 +372,7 @@ fn a_page_replaces_the_body_of_an_error_and_keeps_its_status() {
 #[test]
 fn a_service_of_pages_gets_no_credentials_and_is_not_needed() {
     let tasks = Tasks::start(|_, wire| {
-        wire.answer(500, "", "trace");
+        wire.answer(500, "Set-Cookie: session=1\r\n", "trace");
         Some(())
     });
     let pages = Tasks::start(echo);
@@ -396,6 +396,8 @@ fn a_service_of_pages_gets_no_credentials_and_is_not_needed() {
     let answer = ask(&site);
     assert_eq!(answer.status(), 500);
     assert_eq!(answer.body, "/500?from=https%3A%2F%2Fshop.test%2Fa%3Fb%3Dc%26d");
+    let kept = ["set-cookie", "cache-control"].map(|name| answer.get(name));
+    assert_eq!(kept, [Some("session=1"), Some("private")]);
     let seen = pages.last();
     for name in ["authorization", "cookie", "remote-user", "if-none-match"] {
         assert_eq!(seen.get(name), None, "{name}");
