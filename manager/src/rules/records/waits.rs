@@ -2,7 +2,7 @@
 
 use super::target::{settings, target};
 use crate::store::State;
-use shoal_model::dns_name::DnsName;
+use shoal_model::dns_name::{DnsName, Obstacle};
 use shoal_model::{NodeId, Timestamp};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -49,6 +49,10 @@ pub(crate) fn order_wait(state: &State, host: &str, now: Timestamp) -> Duration 
         return Duration::ZERO;
     }
     let Some(name) = state.dns_name_by_name(host) else { return ORDER_RECHECK_PERIOD };
+    let name = match &name.obstacle {
+        Some(Obstacle::Alias(end)) => state.dns_name_by_name(end).unwrap_or(name),
+        _ => name,
+    };
     if !name.published.is_empty() || name.obstacle.is_some() {
         let spread = spread(state);
         return name.appeared_at.plus(spread).since(now).min(spread);
