@@ -34,7 +34,8 @@ fn taken(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
         _ => format!("{} have DNS records that this cluster does not own", quoted(names)),
     };
     let reason = format!(
-        "{what}, so visitors may not reach the nodes in service; see `shoal ingress dns adopt`"
+        "{what}, so visitors may not reach the nodes in service; if that is meant, as behind a CDN, \
+         use `shoal ingress dns update --ignore-add`, and otherwise `shoal ingress dns adopt`"
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
     Some(about.warning(Kind::DnsNameTaken, &reason, COMMAND).after(GRACE))
