@@ -14,7 +14,7 @@ use crate::rules::{IdSource, Moment, Pass, entrance};
 use crate::runner::{self, Jobs, Reconciler};
 use crate::store::{Change, State};
 use futures_util::FutureExt as _;
-use provider::{Assignment, CallError};
+use provider::{Assignment, CallError, Outcome};
 use shoal_backoff::Backoff;
 use shoal_model::NodeId;
 use shoal_model::command::ObjectKey;
@@ -64,7 +64,7 @@ struct FloatingLoop {
     /// A job gives `None` if the node has not answered.
     asking: Jobs<NodeId, Option<FloatingReport>>,
     calls: BTreeMap<IpAddr, Call>,
-    calling: Jobs<IpAddr, Result<(), CallError>>,
+    calling: Jobs<IpAddr, Outcome>,
     /// Until when a node is not chosen for an address.
     shunned: BTreeMap<(IpAddr, NodeId), Instant>,
 }
@@ -82,6 +82,8 @@ struct Call {
     /// What the last call has asked for.
     target: (NodeId, Mover),
     outcome: Option<Result<(), Quote>>,
+    /// The nodes for which Hetzner had no server when it last listed them.
+    serverless: BTreeSet<NodeId>,
     failures: u32,
     /// No call is made before this time, whatever its target.
     paused_until: Instant,
@@ -152,12 +154,17 @@ impl FloatingLoop {
             .filter_map(|(id, contact)| Some((*id, contact.answers.get(&address)?.clone())));
         let shunned = self.shunned.keys().filter(|(at, _)| *at == address).map(|(_, id)| *id);
         let call = self.calls.get(&address).filter(|call| call.is_for(floating));
-        Knowledge {
+        let same_mover = self.calls.get(&address).filter(|call| call.target.1 == floating.mover);
+        let mut known = Knowledge {
             answers: answers.collect(),
             shunned: shunned.collect(),
             leader: self.nodes.own_id,
             assignment: call.and_then(|call| call.outcome.clone()),
+        };
+        for node_id in same_mover.iter().flat_map(|call| &call.serverless) {
+            known.note_no_server(floating, *node_id);
         }
+        known
     }
 
     fn give_orders(
@@ -238,6 +245,10 @@ impl FloatingLoop {
             let call = Call {
                 target: (holder.id, floating.mover.clone()),
                 outcome: same.and_then(|call| call.outcome.clone()),
+                serverless: last
+                    .filter(|call| call.target.1 == floating.mover)
+                    .map(|call| call.serverless.clone())
+                    .unwrap_or_default(),
                 failures: same.map_or(0, |call| call.failures),
                 paused_until: now + RETRY_MIN,
                 repeat_at: None,
@@ -249,15 +260,20 @@ impl FloatingLoop {
                 node_id: holder.id,
                 node_name: holder.display_name(),
                 node_addresses: entrance::own_addresses(entrance, holder),
+                candidates: candidates(state, entrance),
             };
             self.calling.start(*address, assignment.carry_out(self.context.clone()).boxed());
         }
     }
 
-    fn conclude(&mut self, address: IpAddr, outcome: Result<(), CallError>) {
+    fn conclude(&mut self, address: IpAddr, outcome: Outcome) {
         let Some(call) = self.calls.get_mut(&address) else { return };
         let now = Instant::now();
-        let Err(err) = outcome else {
+        let Outcome { result, serverless } = outcome;
+        if let Some(serverless) = serverless {
+            call.serverless = serverless;
+        }
+        let Err(err) = result else {
             call.outcome = Some(Ok(()));
             call.failures = 0;
             call.repeat_at =
@@ -273,6 +289,12 @@ impl FloatingLoop {
         call.paused_until = call.paused_until.max(now + err.retry_after());
         call.repeat_at = Some(now + Backoff::new(RETRY_MIN, RETRY_MAX).pause_after(call.failures));
     }
+}
+
+/// The addresses of all ingress nodes.
+fn candidates(state: &State, entrance: &Entrance) -> BTreeMap<NodeId, Vec<IpAddr>> {
+    let nodes = state.nodes().filter(|node| entrance::is_ingress_node(node));
+    nodes.map(|node| (node.id, entrance::own_addresses(entrance, node))).collect()
 }
 
 /// Gives a node its orders, if this manager still leads.

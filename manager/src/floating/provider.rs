@@ -15,6 +15,7 @@ use shoal_http::{Client, Payload, Proxies, Request, Trust, Url};
 use shoal_model::NodeId;
 use shoal_model::error::chain;
 use shoal_model::floating::Mover;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -86,18 +87,39 @@ pub(super) struct Assignment {
     pub(super) node_name: String,
     /// The confirmed ones come first.
     pub(super) node_addresses: Vec<IpAddr>,
+    /// The addresses of each node that may get the address later.
+    pub(super) candidates: BTreeMap<NodeId, Vec<IpAddr>>,
+}
+
+/// How a call has ended.
+pub(super) struct Outcome {
+    pub(super) result: Result<(), CallError>,
+    /// The candidates for which Hetzner has no server. `None` if it has not listed its servers.
+    pub(super) serverless: Option<BTreeSet<NodeId>>,
 }
 
 impl Assignment {
     /// Returns once the provider says that the address is assigned. It may be repeated.
-    pub(super) async fn carry_out(self, context: Context) -> Result<(), CallError> {
+    pub(super) async fn carry_out(self, context: Context) -> Outcome {
+        let mut serverless = None;
+        let result = self.call(&context, &mut serverless).await;
+        Outcome { result, serverless }
+    }
+
+    async fn call(
+        &self,
+        context: &Context,
+        serverless: &mut Option<BTreeSet<NodeId>>,
+    ) -> Result<(), CallError> {
         let state = context.fresh_view().await.map_err(|_| CallError::NotLeading)?;
         match &self.mover {
             Mover::Link { .. } => Ok(()),
             Mover::Hetzner(access) => {
                 let hetzner = context.providers.hetzner(&state, access)?;
                 drop(state);
-                self.assign(&hetzner).await
+                let servers = hetzner.list("servers").await?;
+                *serverless = Some(self.serverless(&servers));
+                self.assign(&hetzner, &servers).await
             }
             Mover::Hook { url, secret } => {
                 let secret = secret.as_ref().map(|name| secret_text(&state, name)).transpose()?;
@@ -110,14 +132,18 @@ impl Assignment {
         }
     }
 
-    async fn assign(&self, hetzner: &Hetzner) -> Result<(), CallError> {
+    fn serverless(&self, servers: &[Value]) -> BTreeSet<NodeId> {
+        let unknown = self.candidates.iter().filter(|(_, own)| server_with(servers, own).is_none());
+        unknown.map(|(id, _)| *id).collect()
+    }
+
+    async fn assign(&self, hetzner: &Hetzner, servers: &[Value]) -> Result<(), CallError> {
         let addresses = hetzner.list("floating_ips").await?;
         let floating = addresses.iter().find(|found| covers(&found["ip"], self.address));
         let floating = floating.ok_or(CallError::NoAddress)?;
         let path =
             format!("/floating_ips/{}", floating["id"].as_u64().ok_or(CallError::NoAddress)?);
-        let servers = hetzner.list("servers").await?;
-        let server = server_with(&servers, &self.node_addresses);
+        let server = server_with(servers, &self.node_addresses);
         let server = server.ok_or_else(|| CallError::NoServer { node: self.node_name.clone() })?;
         if floating["server"] == server {
             return Ok(());

@@ -179,6 +179,13 @@ hetzner() {
   shoal ingress floating add $address --hetzner token --hetzner-api "http://$(node_address worker1):8099/v1"
   first=$(holder)
   is "$first" assigned
+  # Hetzner has no server for worker1.
+  shoal ingress floating rm $address
+  shoal node update --label-add shoal.ingress=true worker1
+  shoal ingress floating add $address --hetzner token --hetzner-api "http://$(node_address worker1):8099/v1"
+  soon has 'no server at Hetzner' floating $address Note
+  lacks worker1 floating $address Standby
+  first=$(holder)
   soon has_standby
   use "$(other_than "$first")"
   echo 503 >api.trouble

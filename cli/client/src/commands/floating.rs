@@ -66,6 +66,9 @@ async fn add(client: &Client, args: FloatingArgs) -> Result<()> {
     if !detach {
         let held = until_held(client, &address).await?;
         eprintln!("{address}: held by {}", held.node.unwrap_or_default());
+        if let Some(problem) = held.problem {
+            eprintln!("{address}: {problem}");
+        }
         if held.standby.is_empty() {
             eprintln!("{address}: no other node could take it over now; see `shoal ingress ls`");
         }
@@ -81,7 +84,7 @@ async fn until_held(client: &Client, address: &str) -> Result<FloatingAddress> {
         let found = find(client, address).await?.ok_or_else(removed)?;
         let problem = match found.problem.clone() {
             _ if found.state == FloatingState::Removing => return Err(removed()),
-            None if found.state == FloatingState::Held => return Ok(Look::Done(found)),
+            _ if found.state == FloatingState::Held => return Ok(Look::Done(found)),
             None if Instant::now() >= end => format!("no node holds `{address}` yet"),
             Some(problem) if last_fine.elapsed() >= PROBLEM_WAIT => problem,
             Some(_) => return Ok(Look::Pending),

@@ -6,7 +6,7 @@
 use super::members::is_ingress_node;
 use crate::store::State;
 use shoal_model::entrance::{Entrance, Standing};
-use shoal_model::floating::{FloatingAddress, FloatingProblem, Obstacle, Role};
+use shoal_model::floating::{FloatingAddress, FloatingProblem, Mover, Obstacle, Role};
 use shoal_model::quote::Quote;
 use shoal_model::{Availability, Node, NodeId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +45,16 @@ impl Knowledge {
         let Answer::Given { role, obstacle } = self.answers.get(&node_id)? else { return None };
         let is_harmless = |obstacle: &Obstacle| obstacle.is_rival() && role.has_address();
         obstacle.as_ref().is_none_or(is_harmless).then_some(*role)
+    }
+
+    /// A node for which the provider has no server has no link to the address, whatever it says itself. The holder is
+    /// judged by its assignment.
+    pub(crate) fn note_no_server(&mut self, floating: &FloatingAddress, node_id: NodeId) {
+        if floating.holder != Some(node_id)
+            && let Some(Answer::Given { obstacle, .. }) = self.answers.get_mut(&node_id)
+        {
+            *obstacle = Some(Obstacle::NoLink);
+        }
     }
 
     fn obstacle(&self, node_id: NodeId) -> Option<&Obstacle> {
@@ -140,6 +150,20 @@ pub(super) fn is_moving_from(entrance: &Entrance, node_id: NodeId) -> bool {
     })
 }
 
+/// Whether the problem of an address keeps visitors away. One that never had a holder has none yet, and they still arrive
+/// while only a standby is hindered, or the provider merely can't be asked about what it has assigned.
+pub(crate) fn loses_visitors(
+    state: &State,
+    entrance: &Entrance,
+    floating: &FloatingAddress,
+) -> bool {
+    let Some(problem) = &floating.problem else { return false };
+    let Some(holder) = floating.holder else { return floating.since != Timestamp::default() };
+    let hinders_holder =
+        matches!(problem, FloatingProblem::Obstacle { node_id, .. } if *node_id == holder);
+    !floating.is_settled || hinders_holder || has_failed(state, entrance, holder)
+}
+
 /// The eligible nodes that visitors should go to.
 ///
 /// Without a route no proxy runs, and the address only serves published ports. Then the nodes' own states decide.
@@ -223,11 +247,17 @@ fn problem(
             if is_deserted { Some(FloatingProblem::NoNode) } else { floating.problem.clone() };
         return gravest.and_then(obstacle_of).or(fallback);
     };
-    let was_refused = matches!(floating.problem, Some(FloatingProblem::Provider(_)));
+    let is_at_hetzner = matches!(floating.mover, Mover::Hetzner(_));
+    let awaits_provider =
+        is_at_hetzner || matches!(floating.problem, Some(FloatingProblem::Provider(_)));
+    let has_no_server =
+        |id: &NodeId| is_at_hetzner && known.obstacle(*id) == Some(&Obstacle::NoLink);
     obstacle_of(holder).or_else(|| match &known.assignment {
         Some(Err(quote)) => Some(FloatingProblem::Provider(quote.clone())),
-        None if was_refused || !known.answers.contains_key(&holder) => floating.problem.clone(),
-        Some(Ok(())) | None => None,
+        None if awaits_provider || !known.answers.contains_key(&holder) => floating.problem.clone(),
+        Some(Ok(())) | None => {
+            known.answers.keys().copied().find(has_no_server).and_then(obstacle_of)
+        }
     })
 }
 

@@ -190,6 +190,10 @@ fn explain(state: &State, address: IpAddr, floating: &FloatingAddress) -> Option
         (Obstacle::NoLink, Mover::Link { interface: Some(name) }) => {
             format!("node `{node}` has no Ethernet interface `{name}` for `{address}`")
         }
+        (Obstacle::NoLink, Mover::Hetzner(_)) => format!(
+            "node `{node}` can't take `{address}`, because no server at Hetzner has its address; \
+             `shoal ingress address` confirms its public one"
+        ),
         (Obstacle::NoLink, _) => format!(
             "node `{node}` is in no network that has room for `{address}`; `--interface` names its link"
         ),

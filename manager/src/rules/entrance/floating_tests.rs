@@ -3,6 +3,7 @@
 use super::*;
 use crate::rules::entrance::forget_holders;
 use crate::rules::entrance::members::newcomer;
+use shoal_model::certificate::ApiAccess;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::floating::{Mac, Mover};
 use shoal_model::ingress::INGRESS_LABEL;
@@ -75,6 +76,18 @@ fn a_node_that_leaves_hands_over_and_keeps_the_address_until_the_provider_has_mo
     world.obey();
     assert_eq!(world.step().problem, None);
     assert!(!is_moving_from(&world.entrance, id(2)));
+}
+
+#[test]
+fn a_node_without_a_server_at_hetzner_is_named_and_is_no_standby() {
+    let mut world = World::settled(Mover::Hetzner(ApiAccess { secret: "token".into(), url: None }));
+    world.known.note_no_server(&world.entrance.floating[&ADDRESS], id(3));
+    let next = world.step();
+    let problem = FloatingProblem::Obstacle { node_id: id(3), obstacle: Obstacle::NoLink };
+    assert!(!loses_visitors(&world.state, &world.entrance, &next));
+    assert_eq!((next.able, next.problem), (BTreeSet::from([id(1), id(2)]), Some(problem)));
+    world.stand(2, Standing::Failed);
+    assert_eq!(world.step().holder, Some(id(1)));
 }
 
 #[test]
