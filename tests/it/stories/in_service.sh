@@ -46,6 +46,7 @@ balancer() {
   background checks bash -c "while kill -0 $$; do curl -s --noproxy '*' -m 1 'http://{${address[manager1]},${address[manager2]},${address[manager3]}}$READY'; sleep 0.5; done"
   soon all_are Balanced
 
+  has 'nothing to leave' shoal ingress leave worker1
   # A node that has left still serves, and the last one stays.
   has 'waiting for the load balancer' shoal ingress leave manager2
   is '200 503 200' checks

@@ -11,7 +11,8 @@ use serde_json::json;
 use shoal_model::Timestamp;
 use shoal_wire::docker::node::Node;
 use shoal_wire::v1::ingress::{
-    INGRESS, IngressUpdate, LeaveState, PublicAddresses, RETURN, SET_ADDRESSES, UPDATE,
+    INGRESS, IngressStanding, IngressUpdate, LeaveState, PublicAddresses, RETURN, SET_ADDRESSES,
+    UPDATE,
 };
 use std::time::SystemTime;
 
@@ -72,7 +73,12 @@ async fn confirm(client: &Client, node: &str, addresses: Vec<String>) -> Result<
 /// Succeeds only if no visitor comes any more, so that `shoal ingress leave NODE && poweroff` is safe.
 async fn leave(client: &Client, node: &str, seconds: u64) -> Result<()> {
     let say = |text: &str| eprintln!("{node}: {text}");
-    if departure::leave(client, node, Some(seconds), say).await? == LeaveState::Left {
+    let id = client.get(&["nodes", node]).json::<Node>().await?.id;
+    let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
+    if !nodes.iter().any(|found| found.id == id && found.standing != IngressStanding::Idle) {
+        say("it runs no proxy, so it has nothing to leave");
+    }
+    if departure::leave(client, &id, Some(seconds), say).await? == LeaveState::Left {
         return print(&format!("{node}\n"));
     }
     Err(CliError::Refused(format!(

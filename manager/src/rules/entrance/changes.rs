@@ -41,6 +41,11 @@ pub(crate) fn change(
         }
         EntranceChange::Return(node_id) => {
             entrance.departures.remove(node_id);
+            // The operator's word also ends the damping of a node that has flapped.
+            if let Some(member) = entrance.members.get_mut(node_id) {
+                member.failures = 0;
+                member.steady_at = Timestamp::default();
+            }
         }
         EntranceChange::PutFloating { address, .. } if !can_be_visited(*address) => {
             return Err(Failure::invalid(format!(

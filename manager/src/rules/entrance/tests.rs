@@ -194,6 +194,20 @@ fn each_failure_doubles_the_recovery_until_the_node_has_been_steady_for_long() {
 }
 
 #[test]
+fn the_operator_ends_a_recovery() {
+    let mut world = World::followed();
+    world.observe(2, |evidence| evidence.verdict = FAILS);
+    world.observe(2, |evidence| evidence.verdict = SERVES);
+    assert_eq!(world.in_service(), [1, 3]);
+    let state = world.store.view();
+    let mut next = current(&state);
+    assert!(change(&state, &mut next, &EntranceChange::Return(id(2))).is_ok());
+    world.store_entrance(next);
+    world.wait(0);
+    assert_eq!(world.in_service(), [1, 2, 3]);
+}
+
+#[test]
 fn a_node_that_should_be_spared_serves_when_no_better_one_does() {
     let mut world = World::followed();
     world.drain(2);
