@@ -43,11 +43,9 @@ struct Members {
     local: Vec<Arc<Task>>,
 }
 
-/// Nothing is preferred during a release, because each version is judged by the requests that it gets.
+/// Nothing is preferred beside a canary, which is promised an exact share.
 fn preferable([usual, canaries]: &[Vec<Arc<Task>>; 2]) -> Vec<Arc<Task>> {
-    let is_one_version =
-        canaries.is_empty() && usual.windows(2).all(|pair| pair[0].version == pair[1].version);
-    let has_choice = is_one_version && usual.iter().any(|task| !task.is_local);
+    let has_choice = canaries.is_empty() && usual.iter().any(|task| !task.is_local);
     usual.iter().filter(|task| has_choice && task.is_local).cloned().collect()
 }
 
@@ -195,16 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn a_task_on_this_node_is_preferred_only_among_tasks_of_one_version() {
+    fn a_task_on_this_node_is_preferred_only_if_others_exist_and_none_is_a_canary() {
         let preferable = |backends: &Backends| {
             let service = Service::default();
             service.update(backends);
             service.members.borrow().local.len()
         };
-        let mut updating = backends(&[0, 3]);
-        assert_eq!(preferable(&updating), 1);
-        updating.tasks[0].version = 2;
-        assert_eq!(preferable(&updating), 0);
+        assert_eq!(preferable(&backends(&[0, 3])), 1);
+        assert_eq!(preferable(&backends(&[3])), 0);
         assert_eq!(preferable(&backends(&[0, 2, 3])), 0);
     }
 
