@@ -28,7 +28,7 @@ done
 shoal machine reboot m1 m2 m3 m4 m5 2>&1 | while read -r line; do
     echo "$(date +%T.%2N) $line"
     case $line in
-    m?': rebooting') touch "$LAB/down-${line:0:2}" ;;
+    m?': rebooting'*) touch "$LAB/down-${line:0:2}" ;;
     m?' is back.') rm "$LAB/down-${line:0:2}" ;;
     esac
 done
