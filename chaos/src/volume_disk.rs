@@ -62,6 +62,7 @@ pub(crate) struct Snapshot {
     pub(crate) content: Content,
     /// In simulated time, which never jumps.
     pub(crate) taken_at: Duration,
+    pub(crate) epoch: u64,
 }
 
 #[derive(Debug, Default)]

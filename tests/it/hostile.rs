@@ -60,6 +60,7 @@ fn false_report() -> VolumeReport {
         epoch: u64::MAX,
         held: Some(Held::default()),
         copy_age: Some(std::time::Duration::MAX),
+        copy_epoch: Some(u64::MAX),
         copy_problem: Some("x".repeat(1 << 16)),
         operation: None,
         former: vec![(1, None); 10_000],

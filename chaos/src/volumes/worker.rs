@@ -70,6 +70,7 @@ impl<'a> Worker<'a> {
             epoch: volume.epoch,
             held,
             copy_age: None,
+            copy_epoch: self.standby_copy().map(|copy| copy.epoch),
             copy_problem: None,
             operation,
             former,
@@ -200,7 +201,8 @@ impl<'a> Worker<'a> {
             }
             Step::Stopping | Step::Finishing | Step::Activating => None,
         });
-        let snapshot = Snapshot { content, taken_at: self.world.trace().now() };
+        let snapshot =
+            Snapshot { content, taken_at: self.world.trace().now(), epoch: volume.epoch };
         let transfer =
             |purpose| Transfer { volume_id: volume.id, epoch: volume.epoch, purpose, snapshot };
         copies.chain(pass).map(|(node_id, purpose)| (node_id, transfer(purpose))).collect()

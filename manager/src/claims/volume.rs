@@ -98,8 +98,11 @@ fn checked_report(
         copy_snapshots,
         rehearsal,
         shortage,
+        copy_epoch,
     } = report;
     let status = &volume.status;
+    let is_replaced = copy_epoch.is_some_and(|epoch| epoch < status.history_first_epoch);
+    let copy_age = copy_age.filter(|_| !is_replaced);
     let copy = status.copies.iter().find(|copy| copy.node_id == sender).map(|stored| {
         let as_of = copy_age.and_then(|age| copy_time(volume, stored, age, now));
         let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
@@ -217,4 +220,50 @@ fn error(ReportedError { message }: ReportedError) -> ReportedError {
 
 fn text(reported: &str) -> String {
     printable_bytes(reported, TEXT_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::volume::CopyPolicy;
+
+    #[test]
+    fn a_copy_of_replaced_data_does_not_count_however_young_it_seems() {
+        let standby = NodeId::from_bits(2);
+        let mut volume =
+            Volume::new(VolumeId::from_bits(1), "data".to_owned(), NodeId::from_bits(1));
+        volume.policy.copies = Some(CopyPolicy {
+            count: 1,
+            every: Duration::from_secs(10),
+            size_bytes: None,
+            bytes_per_second_max: None,
+            failover_within: None,
+        });
+        let copy =
+            StandbyCopy { node_id: standby, as_of: None, problem: None, snapshots: Vec::new() };
+        volume.status.copies.push(copy);
+        volume.status.history_first_epoch = 3;
+        let counts = |copy_epoch| {
+            let report = VolumeReport {
+                volume_id: volume.id,
+                epoch: 4,
+                held: None,
+                copy_age: Some(Duration::from_secs(1)),
+                copy_problem: None,
+                operation: None,
+                former: Vec::new(),
+                copy_snapshots: Vec::new(),
+                rehearsal: None,
+                shortage: None,
+                copy_epoch,
+            };
+            let now = Timestamp::from_unix(Duration::from_secs(1_000));
+            checked_report(&State::new(), &volume, standby, report, now)
+                .copy
+                .unwrap()
+                .as_of
+                .is_some()
+        };
+        assert_eq!([Some(2), Some(3), None].map(counts), [false, true, true]);
+    }
 }

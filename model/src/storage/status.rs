@@ -57,6 +57,10 @@ pub struct VolumeStatus {
     /// The record may be older than what the disks have.
     #[serde(default, with = "Setting::<9, 11>")]
     pub doubt: Option<Doubt>,
+    /// A copy that was made in an earlier epoch does not count either. Unlike [`Self::history_began_at`], this holds whatever
+    /// the clocks do. It is 0 if the data was last replaced under 0.1.0, or never.
+    #[serde(default, with = "Added::<9, 483>")]
+    pub history_first_epoch: u64,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

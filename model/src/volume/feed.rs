@@ -138,6 +138,9 @@ pub struct VolumeReport {
     /// From the holder or a node with a standby copy.
     #[serde(default, with = "Added::<9, 82>")]
     pub shortage: Option<Shortage>,
+    /// From a node with a standby copy: the epoch in which it was made. 0.1.0 does not record that.
+    #[serde(default, with = "Added::<9, 484>")]
+    pub copy_epoch: Option<u64>,
 }
 
 /// The holder's part of a [`VolumeReport`].

@@ -77,10 +77,11 @@ impl Context {
         self.note(|noted| change(&mut noted.report));
     }
 
-    /// Reports the moment of this node's newest whole standby copy, and the ids of its snapshots, the newest first.
-    pub fn report_copy(&self, moment: Option<Instant>, snapshots: Vec<u128>) {
+    /// Reports the moment and the epoch of this node's newest whole standby copy, and the ids of its snapshots, the newest first.
+    pub fn report_copy(&self, moment: Option<Instant>, epoch: Option<u64>, snapshots: Vec<u128>) {
         self.note(|noted| {
             noted.copied_at = moment;
+            noted.report.copy_epoch = epoch;
             noted.report.copy_snapshots = snapshots;
             noted.is_copy_unknown = false;
         });

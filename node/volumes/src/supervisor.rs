@@ -246,6 +246,7 @@ impl Crew {
             epoch,
             held: None,
             copy_age: None,
+            copy_epoch: None,
             copy_problem: None,
             operation: None,
             former: Vec::new(),

@@ -57,7 +57,7 @@ async fn keep_copy(context: &Context, has_copy: bool) {
     if has_copy {
         match copies::keep(context).await {}
     }
-    context.report_copy(None, Vec::new());
+    context.report_copy(None, None, Vec::new());
     if context.volume().node_id != context.node_id {
         context.report(|report| report.shortage = None);
     }

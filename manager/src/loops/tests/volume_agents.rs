@@ -126,6 +126,7 @@ impl World {
             epoch,
             held,
             copy_age,
+            copy_epoch: None,
             copy_problem: None,
             operation: progress,
             rehearsal: None,

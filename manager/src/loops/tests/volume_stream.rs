@@ -132,6 +132,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         epoch: 1,
         held,
         copy_age: None,
+        copy_epoch: None,
         copy_problem: None,
         operation: None,
         former: Vec::new(),

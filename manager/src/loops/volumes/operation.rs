@@ -288,10 +288,10 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     let reason = "its node is off, and its volume has gone to another";
     let tasks = inputs.state.volume_tasks(volume.id);
     pass.actions.extend(tasks.flat_map(|task| orphan(task, inputs.now, reason)));
-    if !matches!(operation.source, Source::Holder | Source::Copy) {
-        forget_history(volume, inputs.now);
-    }
     let next_epoch = volume.next_epoch();
+    if !matches!(operation.source, Source::Holder | Source::Copy) {
+        forget_history(volume, next_epoch, inputs.now);
+    }
     let rivals = rivals(inputs, volume, &operation);
     let status = &mut volume.status;
     let is_same_data = operation.source == Source::Holder;

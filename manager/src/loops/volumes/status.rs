@@ -68,7 +68,7 @@ pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     volume.status.doubt = None;
     if std::mem::replace(&mut volume.epoch, epoch) != epoch {
         // The data may have been replaced in the epochs between.
-        forget_history(volume, inputs.now);
+        forget_history(volume, epoch, inputs.now);
     }
 }
 

@@ -75,9 +75,10 @@ pub(crate) fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Opt
     (volume != *stored).then(|| update(volume))
 }
 
-/// Marks every copy from before `now` as useless, because the volume's data was replaced then.
-pub(crate) fn forget_history(volume: &mut Volume, now: Timestamp) {
+/// Marks every copy from before `now` as useless, because the volume's data was replaced then. The new data has `epoch`.
+pub(crate) fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
     let status = &mut volume.status;
+    status.history_first_epoch = epoch;
     (status.history_began_at, status.size_bytes) = (now, None);
     for copy in &mut status.copies {
         copy.as_of = None;

@@ -8,6 +8,7 @@ use crate::error::{Result, VolumeError};
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
 use shoal_engine::btrfs::{self, Store};
+use shoal_model::codec::Added;
 use shoal_model::{VolumeId, codec};
 use std::fs::{self, File};
 use std::io;
@@ -26,6 +27,9 @@ pub(super) struct Record {
     pub(super) as_of: Moment,
     /// A difference did not fit, so the next stream has to bring everything.
     pub(super) needs_all: bool,
+    /// The volume's epoch when the copy was made. 0.1.0 has not recorded it.
+    #[serde(default, with = "Added::<9, 485>")]
+    pub(super) epoch: Option<u64>,
 }
 
 /// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be running.

@@ -81,7 +81,7 @@ async fn find(ctx: &Context) -> Result<()> {
     // With the lock held, this can't overwrite what a stream reports after its own look at the copy store.
     with_copy_store(ctx, move |copy_store| {
         if let Some((_, record)) = copy_store.open()? {
-            report(&reporter, &record.as_of, &record.snapshots);
+            report(&reporter, &record.as_of, record.epoch, &record.snapshots);
             reporter.report(|report| report.copy_problem = None);
         }
         Ok(())
@@ -89,9 +89,9 @@ async fn find(ctx: &Context) -> Result<()> {
     .await
 }
 
-fn report(ctx: &Context, as_of: &Moment, snapshots: &[String]) {
+fn report(ctx: &Context, as_of: &Moment, epoch: Option<u64>, snapshots: &[String]) {
     let moment = Instant::now().checked_sub(as_of.age_at(&Clocks::now()).min(AGE_MAX));
-    ctx.report_copy(moment, snapshots.iter().map_while(|name| wire::id(name)).collect());
+    ctx.report_copy(moment, epoch, snapshots.iter().map_while(|name| wire::id(name)).collect());
 }
 
 async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
@@ -108,6 +108,7 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     let Plan { snapshot, parent, age } = next(stream).await?;
     let name = wire::name(snapshot);
     let as_of = Moment { clocks, age };
+    let epoch = Some(ctx.stamp.epoch);
     if offered.first() != Some(&name) {
         if offered.contains(&name)
             || parent.as_ref().is_some_and(|parent| !offered.contains(parent))
@@ -126,13 +127,13 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         }
         unpacked?;
         offered.clone_from(&snapshots);
-        let record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false };
+        let record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false, epoch };
         with_copy_store(ctx, move |copy_store| {
             copy_store.commit(&store, &record).and_then(|()| copy_store.tidy())
         })
         .await?;
     }
-    report(ctx, &as_of, &offered);
+    report(ctx, &as_of, epoch, &offered);
     stream.send(&()).await?;
     Ok(stream.finish().await?)
 }
@@ -148,7 +149,7 @@ async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
         }
         Ok(Some(_)) => Ok(Vec::new()),
         Ok(None) | Err(_) => {
-            reporter.report_copy(None, Vec::new());
+            reporter.report_copy(None, None, Vec::new());
             Ok(Vec::new())
         }
     })
