@@ -209,7 +209,7 @@ impl FloatingLoop {
     fn hear(&mut self, node_id: NodeId, report: Option<FloatingReport>) {
         let Some(contact) = self.contacts.get_mut(&node_id) else { return };
         let mut report = report.unwrap_or_default();
-        contact.answers.clear();
+        let before = std::mem::take(&mut contact.answers);
         for (address, order) in &contact.sent {
             let role = order.role;
             let said = report.remove(address);
@@ -217,7 +217,14 @@ impl FloatingLoop {
             if is_hindered && role.has_address() {
                 self.shunned.insert((*address, node_id), Instant::now() + SHUN_FOR);
             }
-            let answer = said.map_or(Answer::Silence, |obstacle| Answer::Given { role, obstacle });
+            let missed_hand_overs = match (role, before.get(address)) {
+                (Role::HandOver, Some(Answer::Silence { missed_hand_overs })) => {
+                    missed_hand_overs.saturating_add(1)
+                }
+                _ => u8::from(role == Role::HandOver),
+            };
+            let silence = Answer::Silence { missed_hand_overs };
+            let answer = said.map_or(silence, |obstacle| Answer::Given { role, obstacle });
             contact.answers.insert(*address, answer);
         }
     }

@@ -11,11 +11,21 @@ use shoal_model::quote::Quote;
 use shoal_model::{Availability, Node, NodeId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A holder that stays silent is told so many times to hand an address over. The first question to a daemon that has just
+/// restarted may well fail.
+const HAND_OVER_TRIES: u8 = 3;
+
 /// What a node has said to its last order about an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    Silence,
-    Given { role: Role, obstacle: Option<Obstacle> },
+    Silence {
+        /// How many orders to hand the address over have had no answer, in a row.
+        missed_hand_overs: u8,
+    },
+    Given {
+        role: Role,
+        obstacle: Option<Obstacle>,
+    },
 }
 
 /// What the leader has learnt about one address in its term.
@@ -60,12 +70,21 @@ impl Knowledge {
     fn obstacle(&self, node_id: NodeId) -> Option<&Obstacle> {
         match self.answers.get(&node_id)? {
             Answer::Given { obstacle, .. } => obstacle.as_ref(),
-            Answer::Silence => None,
+            Answer::Silence { .. } => None,
         }
     }
 
     fn has_obstacle(&self, node_id: NodeId) -> bool {
         self.obstacle(node_id).is_some() && self.fulfilled(node_id).is_none()
+    }
+
+    /// Whether the holder may have open connections that it can still let end. Its proxy serves while its daemon is silent.
+    fn owes_hand_over(&self, holder: NodeId) -> bool {
+        match self.answers.get(&holder) {
+            None => true,
+            Some(Answer::Silence { missed_hand_overs }) => *missed_hand_overs < HAND_OVER_TRIES,
+            Some(Answer::Given { .. }) => matches!(self.fulfilled(holder), Some(Role::Hold { .. })),
+        }
     }
 
     fn has_released(&self, node_id: NodeId) -> bool {
@@ -99,9 +118,7 @@ pub(crate) fn step(
         next.problem = problem(state, entrance, &next, known, stays);
         return Step { next: Some(next), hands_over: false };
     };
-    let has_visitors = |id: NodeId| {
-        matches!(known.fulfilled(id), Some(Role::Hold { .. })) && !has_failed(state, entrance, id)
-    };
+    let has_visitors = |id: NodeId| known.owes_hand_over(id) && !has_failed(state, entrance, id);
     if next.is_settled && next.holder.is_some_and(has_visitors) {
         return Step { next: Some(next), hands_over: true };
     }
@@ -187,8 +204,8 @@ pub(super) fn fittest(
 /// A holder whose daemon is silent keeps the address, since its proxy may well serve. Its standing decides.
 fn is_unfit(stored: &FloatingAddress, known: &Knowledge, id: NodeId) -> bool {
     let is_established = stored.holder == Some(id) && stored.is_settled;
-    let is_doubtful =
-        known.answers.get(&id) == Some(&Answer::Silence) || known.shunned.contains(&id);
+    let is_doubtful = matches!(known.answers.get(&id), Some(Answer::Silence { .. }))
+        || known.shunned.contains(&id);
     known.has_obstacle(id) || (is_doubtful && !is_established)
 }
 
@@ -202,7 +219,7 @@ fn has_failed(state: &State, entrance: &Entrance, id: NodeId) -> bool {
 fn able(state: &State, stored: &FloatingAddress, known: &Knowledge) -> BTreeSet<NodeId> {
     let is_able = |id: &NodeId| match known.answers.get(id) {
         Some(Answer::Given { .. }) => known.fulfilled(*id).is_some(),
-        Some(Answer::Silence) | None => stored.able.contains(id),
+        Some(Answer::Silence { .. }) | None => stored.able.contains(id),
     };
     state.nodes().filter(|node| is_ingress_node(node)).map(|node| node.id).filter(is_able).collect()
 }

@@ -40,7 +40,7 @@ fn an_address_leaves_a_failed_node_at_once_and_does_not_return() {
 #[test]
 fn an_address_stays_if_nobody_serves_or_only_the_holders_daemon_is_silent() {
     let mut world = World::settled(Mover::Link { interface: None });
-    world.known.answers.insert(id(2), Answer::Silence);
+    world.known.answers.insert(id(2), Answer::Silence { missed_hand_overs: 0 });
     assert_eq!(world.step().holder, Some(id(2)));
     world.answer(2, HOLD, Some(RIVAL));
     assert_eq!(world.step().holder, Some(id(2)));
@@ -76,6 +76,20 @@ fn a_node_that_leaves_hands_over_and_keeps_the_address_until_the_provider_has_mo
     world.obey();
     assert_eq!(world.step().problem, None);
     assert!(!is_moving_from(&world.entrance, id(2)));
+}
+
+#[test]
+fn a_holder_that_has_not_been_heard_lately_still_gets_the_chance_to_hand_over() {
+    let mut world = World::settled(Mover::Link { interface: None });
+    world.stand(2, Standing::Leaving);
+    world.known.answers.remove(&id(2));
+    assert_eq!((world.step().holder, world.role(2)), (Some(id(2)), Role::HandOver));
+    for missed_hand_overs in 0..HAND_OVER_TRIES {
+        world.known.answers.insert(id(2), Answer::Silence { missed_hand_overs });
+        assert_eq!((world.step().holder, world.role(2)), (Some(id(2)), Role::HandOver));
+    }
+    world.known.answers.insert(id(2), Answer::Silence { missed_hand_overs: HAND_OVER_TRIES });
+    assert_eq!(world.step().holder, Some(id(3)));
 }
 
 #[test]
