@@ -50,7 +50,7 @@ fn root_alerts_tell_of_routes_without_an_answer_and_of_closed_ports() {
 }
 
 #[test]
-fn root_alerts_tell_of_dns_records_that_are_foreign_or_cannot_be_changed() {
+fn root_alerts_tell_of_dns_records_and_floating_addresses_in_trouble() {
     story(1, "manager1 records");
 }
 

@@ -332,6 +332,12 @@ records() {
     patiently is 3 count '^began dns_records_failing' team.alerts
     shoal ingress address worker1 203.0.113.2
     ended dns_records_failing cluster
+
+    # No node has an interface in this network.
+    shoal ingress floating add --detach 192.0.2.100
+    began floating_address_failing cluster
+    shoal ingress floating rm 192.0.2.100
+    ended floating_address_failing cluster
 }
 
 volumes() {
