@@ -17,7 +17,10 @@ both_noted() {
     done
 }
 daemon_pid() { on 1 systemctl show --property MainPID --value shoal; }
-daemon_is_not() { [ "$(daemon_pid)" != 0 ] && [ "$(daemon_pid)" != "$1" ]; }
+daemon_is_not() {
+    local now
+    now=$(daemon_pid) && [ "$now" != 0 ] && [ "$now" != "$1" ]
+}
 eventually both_noted start
 
 pid=$(on 1 shoal inspect --format '{{.State.Pid}}' plain)
@@ -31,7 +34,7 @@ fails on 1 shoal daemon --stop-containers
 # By default, systemd gives up after five starts within ten seconds.
 for _ in $(seq 6); do
     daemon=$(daemon_pid)
-    on 1 kill -KILL "$daemon"
+    on 1 systemctl kill --kill-whom main --signal KILL shoal
     eventually daemon_is_not "$daemon"
 done
 eventually on 1 shoal svc ls
