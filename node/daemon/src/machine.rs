@@ -130,7 +130,7 @@ pub trait Machine: Send + Sync + 'static {
     }
 }
 
-/// Returns the managers that the agent knows, the last leader first. There are none while no agent runs.
+/// Returns the managers of the node's cluster, the last leader first. There are none while no agent runs.
 pub type KnownManagers = Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>;
 
 /// The identity and addresses of the node whose overlay starts.
@@ -153,10 +153,13 @@ pub struct PortOptions {
     pub key: NodeKey,
     /// Empty until a joining node has its certificate.
     pub identity: IdentityHandle,
-    /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of `managers`.
+    /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of `trusted_managers`.
     pub control: Arc<dyn RpcHandler>,
-    /// Only these may call the bulk port, except for pieces of images.
+    /// The managers to call. Until the node has had a session, they are those of its join.
     pub managers: KnownManagers,
+    /// Only these may call the bulk port, except for pieces of images. Those of the join are not among them by
+    /// themselves, because one may have been demoted since.
+    pub trusted_managers: KnownManagers,
 }
 
 /// Why a node's ports could not be opened.

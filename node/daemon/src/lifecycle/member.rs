@@ -52,6 +52,7 @@ pub(super) fn open_ports(
             ordinary: Handle::current(),
         }),
         managers: node.state.known_managers(),
+        trusted_managers: node.state.trusted_managers(),
     })?;
     node.state.set(State::Starting(ports.clone(), Role::Worker));
     Ok(ports)

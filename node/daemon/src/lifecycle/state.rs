@@ -145,7 +145,7 @@ impl Member {
                 Role::Worker | Role::Manager(_) => None,
             },
             advertise_addr: Some(self.advertise.ip()),
-            managers: self.agent.managers(),
+            managers: self.managers(),
             ..LocalNode::default()
         }
     }
@@ -190,7 +190,14 @@ impl SharedState {
         select_all([own].into_iter().chain(of_manager).chain(of_agent)).map(drop).boxed()
     }
 
+    /// The managers to call: see [`Member::managers`].
     pub(super) fn known_managers(&self) -> KnownManagers {
+        let state = self.clone();
+        Arc::new(move || state.get().member().map(|member| member.managers()).unwrap_or_default())
+    }
+
+    /// The managers whose calls are served: those that a manager has named to the agent.
+    pub(super) fn trusted_managers(&self) -> KnownManagers {
         let state = self.clone();
         Arc::new(move || {
             state.get().member().map(|member| member.agent.managers()).unwrap_or_default()

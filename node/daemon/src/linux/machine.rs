@@ -38,7 +38,7 @@ pub(crate) struct LinuxMachine {
 impl Machine for LinuxMachine {
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
         let bulk = BulkHandler {
-            managers: options.managers.clone(),
+            managers: options.trusted_managers.clone(),
             control: options.control.clone(),
             spread: self.spread.clone(),
             volume_supervisor: self.volume_supervisor.clone(),

@@ -35,8 +35,7 @@ impl QuicPorts {
         bulk_handler: Arc<dyn RpcHandler>,
         spread: Option<Spread>,
     ) -> Result<Self, PortError> {
-        let PortOptions { listen, bulk_port, key, identity, control: control_handler, managers } =
-            options;
+        let PortOptions { listen, bulk_port, key, identity, managers, .. } = options;
         let thread = RaftRuntime::start(super::priority::set).map_err(PortError::Thread)?;
         let bulk_thread = BulkRuntime::start().map_err(PortError::BulkThread)?;
         let secret = |label| Some(key.derive_secret(label));
@@ -83,7 +82,7 @@ impl QuicPorts {
         let calls = bind("outgoing", any_port(listen), EndpointOptions::outgoing())?;
         {
             let _entered = thread.handle().enter();
-            drop(control.serve(control_handler));
+            drop(control.serve(options.control));
         }
         {
             let _entered = bulk_thread.handle.enter();

@@ -8,6 +8,7 @@ use shoal_agent::runtime::{ContainerChange, Found, Health, Running};
 use shoal_agent::{AgentHandle, NetworkSink, RuntimeError, TaskRuntime};
 use shoal_manager::raft::{Disk, DiskFile, RealDisk};
 use shoal_model::cluster::Redacted;
+use shoal_model::session::ManagerPeer;
 use shoal_model::{ContainerId, NodeDescription, Resources, Task};
 use shoal_transport::Connector;
 use std::io;
@@ -17,16 +18,24 @@ use std::sync::Arc;
 type Hook = Box<dyn FnMut() + Send>;
 
 #[derive(Clone, Default)]
-pub(super) struct TestMachine(Arc<Mutex<Option<Hook>>>);
+pub(super) struct TestMachine {
+    hook: Arc<Mutex<Option<Hook>>>,
+    overlay_managers: Arc<Mutex<Option<KnownManagers>>>,
+}
 
 impl TestMachine {
     /// The hook runs whenever the node opens its ports, starts or leaves the overlay, or changes Raft's folder.
     pub(super) fn on_step(&self, hook: Option<Hook>) {
-        *self.0.lock() = hook;
+        *self.hook.lock() = hook;
+    }
+
+    /// The managers that the overlay would ask for the address of a container.
+    pub(super) fn managers_of_overlay(&self) -> Vec<ManagerPeer> {
+        self.overlay_managers.lock().as_ref().map(|managers| managers()).unwrap_or_default()
     }
 
     pub(super) fn step(&self) {
-        if let Some(hook) = &mut *self.0.lock() {
+        if let Some(hook) = &mut *self.hook.lock() {
             hook();
         }
     }
@@ -44,8 +53,9 @@ impl Machine for TestMachine {
         &self,
         _: crate::machine::MeshPlace,
         _: Arc<dyn Connector>,
-        _: KnownManagers,
+        managers: KnownManagers,
     ) -> Arc<dyn Overlay> {
+        *self.overlay_managers.lock() = Some(managers);
         self.step();
         Arc::new(self.clone())
     }

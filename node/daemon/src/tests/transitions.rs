@@ -33,6 +33,19 @@ async fn a_node_that_leaves_before_its_first_session_notifies_the_managers() {
 }
 
 #[tokio::test]
+async fn a_node_can_call_and_name_its_managers_before_its_first_session() {
+    let manager = Host::founded().await;
+    let host = Host::joined(&manager).await;
+    let agent = host.node.agent().unwrap();
+    agent.shutdown().await;
+    assert_eq!(agent.managers(), []);
+    for managers in [host.machine.managers_of_overlay(), host.node.local().managers] {
+        let ids: Vec<_> = managers.iter().map(|peer| peer.node_id).collect();
+        assert_eq!(ids, [manager.id()]);
+    }
+}
+
+#[tokio::test]
 async fn the_manager_follows_the_role_even_if_an_outdated_certificate_arrives() {
     let manager = Host::founded().await;
     let host = Host::joined(&manager).await;
