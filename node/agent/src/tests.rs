@@ -77,6 +77,7 @@ struct FakeRuntime {
     /// Containers have a health check that fails in the end.
     sick: Mutex<bool>,
     fails_probes: Mutex<bool>,
+    metadata_rule_takes: Mutex<Duration>,
 }
 
 impl FakeRuntime {
@@ -89,6 +90,7 @@ impl FakeRuntime {
             start_fails_after: Mutex::default(),
             sick: Mutex::default(),
             fails_probes: Mutex::default(),
+            metadata_rule_takes: Mutex::default(),
         }
     }
 
@@ -141,6 +143,13 @@ impl TaskRuntime for FakeRuntime {
     /// Its programs never listen.
     async fn listening(&self, _running: &Running, limit: Duration) {
         tokio::time::sleep(limit).await;
+    }
+
+    async fn close_cloud_metadata(&self, _closed: bool) {
+        let takes = *self.metadata_rule_takes.lock();
+        if !takes.is_zero() {
+            tokio::time::sleep(takes).await;
+        }
     }
 
     async fn prepare(
@@ -376,7 +385,14 @@ impl Fixture {
 }
 
 impl Manager {
-    async fn welcome(mut stream: RpcStream, slowdown: u32, tasks: Vec<Task>) -> Self {
+    async fn welcome(stream: RpcStream, slowdown: u32, tasks: Vec<Task>) -> Self {
+        let mut manager = Self::greet(stream, slowdown).await;
+        manager.assign(AssignmentsKind::Complete, tasks).await;
+        manager
+    }
+
+    /// Opens a session, but assigns nothing yet.
+    async fn greet(mut stream: RpcStream, slowdown: u32) -> Self {
         let hello: NodeMessage = stream.recv().await.unwrap().unwrap();
         assert!(matches!(hello, NodeMessage::Hello { .. }), "{hello:?}");
         let welcome = ManagerMessage::Welcome {
@@ -387,15 +403,13 @@ impl Manager {
             closes_cloud_metadata: false,
         };
         stream.send(&welcome).await.unwrap();
-        let mut manager = Self {
+        Self {
             stream,
             statuses: BTreeMap::new(),
             sequence: 0,
             answers: true,
             standstill: Default::default(),
-        };
-        manager.assign(AssignmentsKind::Complete, tasks).await;
-        manager
+        }
     }
 
     async fn assign(&mut self, kind: AssignmentsKind, tasks: Vec<Task>) {

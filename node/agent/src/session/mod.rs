@@ -101,7 +101,6 @@ impl SessionLoop {
         searching: &mut Option<Searching>,
     ) -> Result<Open, SessionError> {
         let shared = Arc::clone(self.tasks.shared());
-        shared.runtime.close_cloud_metadata(open.closes_cloud_metadata).await;
         let mut volumes = tokio::time::interval(VOLUMES_PERIOD);
         volumes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         volumes.reset();
@@ -202,6 +201,11 @@ impl SessionLoop {
     }
 
     async fn take(&self, open: &mut Open, message: ManagerMessage) -> Result<(), SessionError> {
+        // This must come before the first task. It waits for the disk and the kernel, so the list of managers goes ahead
+        // of it: a new node answers none of their questions until it has that list.
+        if !open.synced && matches!(message, ManagerMessage::Assignments(_)) {
+            self.tasks.shared().runtime.close_cloud_metadata(open.closes_cloud_metadata).await;
+        }
         match message {
             ManagerMessage::Welcome {
                 session_id: _,
@@ -210,6 +214,7 @@ impl SessionLoop {
                 slowdown,
                 closes_cloud_metadata,
             } => {
+                open.closes_cloud_metadata = closes_cloud_metadata;
                 self.tasks.shared().runtime.close_cloud_metadata(closes_cloud_metadata).await;
                 self.search.set_slowdown(slowdown);
                 open.set_times(heartbeat_period_ms, fence_timeout_ms);

@@ -65,7 +65,7 @@ pub(super) struct Open {
     pub(super) plugins: Vec<VolumePlugin>,
     /// Whether a complete set of assignments has arrived.
     pub(super) synced: bool,
-    /// What the leader's first welcome said about the cloud's metadata service.
+    /// What the leader's last welcome said about the cloud's metadata service.
     pub(super) closes_cloud_metadata: bool,
     /// When a hold was sent, by CLOCK_BOOTTIME, and the caller that waits for its confirmation.
     pub(super) hold: Option<(u64, oneshot::Sender<()>)>,

@@ -3,12 +3,29 @@
 use super::{Fixture, ID, Manager, peer, task};
 use crate::clock::AgentClock as _;
 use shoal_model::cluster::SLOWDOWN_MAX;
-use shoal_model::session::{ManagerMessage, NodeMessage};
+use shoal_model::session::{AssignmentsKind, ManagerMessage, NodeMessage};
 use shoal_model::spec::OnPartition;
 use shoal_model::{Task, TaskState, Version};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+
+#[tokio::test(start_paused = true)]
+async fn the_managers_are_known_before_the_rule_for_the_clouds_metadata_and_tasks_start_after_it() {
+    let takes = Duration::from_secs(1);
+    let mut fixture = Fixture::new().await;
+    *fixture.runtime.metadata_rule_takes.lock() = takes;
+    let mut leader = Manager::greet(fixture.sessions.recv().await.unwrap(), 1).await;
+    let begun = Instant::now();
+    let known = fixture.agent.managers_changed();
+    leader.stream.send(&ManagerMessage::Managers(vec![peer(1)], Version(1))).await.unwrap();
+    leader.assign(AssignmentsKind::Complete, vec![task()]).await;
+    known.await;
+    assert!(begun.elapsed() < takes);
+    let mut containers = fixture.runtime.containers.subscribe();
+    containers.wait_for(|all| !all.is_empty()).await.unwrap();
+    assert!(begun.elapsed() >= takes);
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_task_outlives_its_leader_also_when_more_managers_are_dead() {
