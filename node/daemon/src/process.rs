@@ -5,7 +5,9 @@
 
 use crate::config::{Config, ConfigError, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
-use crate::linux::{DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, ThisNode, proxy_handle};
+use crate::linux::{
+    DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, ThisNode, proxy_handle, release_floating,
+};
 use crate::logging::{self, Levels};
 use crate::ops::Daemon;
 use crate::options::{DaemonOptions, NodeOptions};
@@ -23,6 +25,7 @@ use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventT
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::error::chain;
+use shoal_overlay_net::{FloatingHandle, InstanceTag};
 use shoal_queries::{Responder, Storage};
 use shoal_spawn::AbortOnDropHandle;
 use std::os::fd::{OwnedFd, RawFd};
@@ -211,10 +214,18 @@ async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHa
 async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError> {
     let engine = start_engine(options, true).await?;
     service::notify_stopping_containers();
-    proxy_handle(&options.engine, &engine).stop().await;
+    let tag = InstanceTag::derive(&options.engine.data_root.to_string_lossy());
+    stop_serving(&FloatingHandle::new(tag), &proxy_handle(&options.engine, &engine)).await;
     let stopped = engine.stop_all(options.shutdown_timeout()).await;
     engine.shutdown().await;
     stopped.map_err(DaemonError::StopContainers)
+}
+
+/// Ends the proxy for good. The floating addresses go with it, because the machine may stay on. Without a daemon it
+/// could not give them up later, and would take visitors away from their next holder.
+async fn stop_serving(floating: &FloatingHandle, proxy: &shoal_ingress::ProxyHandle) {
+    release_floating(floating).await;
+    proxy.stop().await;
 }
 
 async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), DaemonError> {
@@ -342,7 +353,7 @@ async fn run(
     // The agent renews the lease of `stop` tasks, so it outlasts every wait for a client or a shim.
     lifecycle.shutdown().await;
     if ending != Ending::Daemon {
-        daemon.proxy.stop().await;
+        stop_serving(&daemon.this_node.responder.floating, &daemon.proxy).await;
     }
     if let Some(measuring) = measuring
         && measuring.await.is_err()

@@ -31,6 +31,9 @@ says 'restart shoal.service' on 1 /root/shoal install
 prints "$container" on 1 shoal inspect -f '{{.State.Pid}}' db
 
 on 1 shoal init >/dev/null
+holds_address() { says 10.98.0.200 on 1 ip address show dev eth0; }
+on 1 shoal ingress floating add 10.98.0.200
+holds_address
 refuses 'part of a cluster' on 1 shoal uninstall --purge
 says 'stop the containers' on 1 shoal uninstall --dry-run
 prints "$container" on 1 shoal inspect -f '{{.State.Pid}}' db
@@ -43,6 +46,10 @@ says 'Nothing to change' on 1 /root/shoal uninstall
 on 1 /root/shoal install >/dev/null
 prints db on 1 shoal ps -a --format '{{.Names}}'
 on 1 sh -ec 'mkdir /srv/share "/var/lib/shoal/a share"; touch /srv/share/file; mount --bind /srv/share "/var/lib/shoal/a share"'
+# The floating address goes too if no daemon runs.
+eventually holds_address
+on 1 systemctl stop shoal
+holds_address
 on 1 shoal uninstall --purge --force
 eventually is_clean 1
 on 1 test ! -e /var/lib/shoal -a -e /srv/share/file

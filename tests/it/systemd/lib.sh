@@ -137,6 +137,7 @@ reboot_machine() {
 is_clean() {
     prints '' on "$1" sh -ec 'ps -e -o comm= | sed -n "/^shoal/p; /^exe/p"
         ip -brief link | sed "/^lo /d; /^eth0/d"
+        ip -oneline address show dev eth0 | sed -n "/ metric /p"
         nft list tables | sed -n /shoal/p
         systemctl list-units --no-legend "shoal*"
         find /usr/local /etc/systemd /etc/NetworkManager /run/shoal -name "*shoal*" 2>/dev/null || true'

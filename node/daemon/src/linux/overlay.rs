@@ -122,7 +122,7 @@ impl OverlaySettings {
 
     /// Takes the cluster's networks from the engine and the machine. Returns whether the machine had any.
     pub(super) async fn remove(&self, engine: &EngineHandle) -> bool {
-        release(&self.floating).await;
+        release_floating(&self.floating).await;
         let running = engine.overlay();
         if let Err(err) = engine.leave_overlay().await {
             tracing::error!(err = %chain(&err), "failed to remove the cluster networks from the engine");
@@ -140,7 +140,8 @@ impl OverlaySettings {
     }
 }
 
-async fn release(floating: &FloatingHandle) {
+/// Takes the floating addresses off this machine. A failure is only logged, so that the caller does the rest of its work.
+pub(crate) async fn release_floating(floating: &FloatingHandle) {
     if let Err(err) = floating.release().await {
         tracing::error!(err = %chain(&err), "failed to remove the floating addresses from this machine");
     }
@@ -222,7 +223,7 @@ impl KernelOverlay {
         loop {
             let is_removed = *session.borrow_and_update() == SessionState::Removed;
             if is_removed {
-                release(&self.floating).await;
+                release_floating(&self.floating).await;
             }
             if session.changed().await.is_err() {
                 return;
