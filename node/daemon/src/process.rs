@@ -546,13 +546,15 @@ impl Signals {
     /// Waits for a signal. Returns true for SIGHUP, and false for the signals that stop the daemon.
     async fn asks_for_reload(&mut self) -> bool {
         tokio::select! {
-            _ = self.terminate.recv() => false,
-            _ = self.interrupt.recv() => false,
-            _ = self.hangup.recv() => true,
+            // SIGPWR is often followed by SIGTERM at once, and must not lose to it.
+            biased;
             _ = self.power.recv() => {
                 self.is_power_failing = true;
                 false
             }
+            _ = self.terminate.recv() => false,
+            _ = self.interrupt.recv() => false,
+            _ = self.hangup.recv() => true,
         }
     }
 }

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# All ingress nodes are rebooted. No new connection may fail, whether it follows DNS, a floating address or a load balancer.
+# All ingress nodes are rebooted, and one is uninstalled.
+# No new connection may fail, whether it follows DNS, a floating address or a load balancer.
 . "$(dirname "$0")/lib.sh"
 up 1 2 3
 make_stack 3
@@ -35,6 +36,9 @@ eventually all_are Settled
 shoal ingress floating add 10.98.0.200
 eventually grep -q ' dns 10.98.0.200 ' visits.log
 shoal machine reboot m1 m2 m3
+holder=$(shoal ingress floating ls --format '{{.Node}}')
+on "${holder#m}" shoal uninstall
+eventually is_clean "${holder#m}"
 touch enough
 wait $visitors
 for way in dns balancer; do

@@ -55,7 +55,7 @@ async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
         changes.make(format!("disable {UNIT}"), || system::run(&["systemctl", "disable", UNIT]))?;
     }
     if !unit.is_stopped {
-        changes.make(format!("stop {UNIT}"), || system::run(&["systemctl", "stop", UNIT]))?;
+        changes.make(format!("stop {UNIT}, once its visitors go to other nodes"), stop_daemon)?;
     }
     // The run root goes last, so it marks work that an earlier run has left.
     if Path::new(RUN_ROOT).exists() {
@@ -68,6 +68,14 @@ async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
         remove_tree(changes, RUN_ROOT)?;
     }
     Ok(())
+}
+
+/// Stops the daemon as a shutdown does. It takes a plain stop for a restart, and would leave the node in service.
+fn stop_daemon() -> Result<()> {
+    let announce = ["systemctl", "kill", "--kill-who=main", "--signal=SIGPWR", UNIT];
+    // That fails if the daemon is between two starts, and then there is nobody to tell.
+    drop(system::run(&announce));
+    system::run(&["systemctl", "stop", UNIT])
 }
 
 async fn remove_networks(data_root: &Path) -> Result<()> {
