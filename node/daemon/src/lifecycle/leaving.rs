@@ -3,6 +3,7 @@
 use super::context::Context;
 use super::entrance;
 use super::state::Member;
+use shoal_model::NodeRole;
 use shoal_model::control::LeaveRequest;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
@@ -13,6 +14,25 @@ use std::time::Duration;
 const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
 /// Longest time for the tasks to stop; any still running then are killed.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for a demotion that is under way.
+const DEMOTION_MAX: Duration = Duration::from_secs(20);
+
+/// Whether this node is a manager. `node demote` answers before the node has a worker's certificate, so a demotion
+/// that is under way is awaited.
+pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
+    let stored = node
+        .state
+        .manager()
+        .and_then(|manager| manager.store().view().node(member.node_id).map(|own| own.spec.role));
+    let told = *member.agent.wanted_role().borrow();
+    let is_manager = || member.certified_role() == NodeRole::Manager;
+    if [stored, told].contains(&Some(NodeRole::Worker)) {
+        let mut certificates = member.ports.identity().subscribe();
+        let demoted = async { while is_manager() && certificates.changed().await.is_ok() {} };
+        drop(tokio::time::timeout(DEMOTION_MAX, demoted).await);
+    }
+    is_manager()
+}
 
 /// Has the managers move the node's tasks away, and notifies them when none runs here any more. If the managers can't
 /// be reached, they find out later when the node stays silent.

@@ -424,7 +424,7 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
     } else {
         let member = state.require_member()?;
         // A manager that is not running still counts towards the quorum.
-        if member.certified_role() == NodeRole::Manager && !force {
+        if !force && leaving::stays_manager(node, &member).await {
             let text = "this node is a manager: demote it first with `shoal node demote self`, or use \
                  --force, which leaves the cluster without quorum unless a majority of its \
                  managers remains";

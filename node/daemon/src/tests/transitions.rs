@@ -46,6 +46,22 @@ async fn a_node_can_call_and_name_its_managers_before_its_first_session() {
 }
 
 #[tokio::test]
+async fn a_manager_may_leave_as_soon_as_it_has_heard_of_its_demotion() {
+    let manager = Host::founded().await;
+    let host = Host::joined(&manager).await;
+    let id = host.id();
+    manager.set_role(id, Manager).await;
+    host.wait_managing().await;
+    assert_eq!(host.node.leave(false).await.unwrap_err().code, ErrorCode::FailedPrecondition);
+    let mut told = host.node.agent().unwrap().wanted_role();
+    manager.set_role(id, Worker).await;
+    told.wait_for(|role| *role == Some(Worker)).await.unwrap();
+    host.node.leave(false).await.unwrap();
+    host.assert_alone();
+    assert!(manager.store().node(id).unwrap().manager.is_none());
+}
+
+#[tokio::test]
 async fn the_manager_follows_the_role_even_if_an_outdated_certificate_arrives() {
     let manager = Host::founded().await;
     let host = Host::joined(&manager).await;
