@@ -92,3 +92,12 @@ on 2 shoal leave
 on 2 shoal join --token "$token" 10.98.0.1
 on 2 shoal leave
 refuses 'it is used up' on 2 shoal join --token "$token" 10.98.0.1
+
+# A node whose daemon has just stopped still counts as alive, but will never report the end of its tasks.
+shoal node ls --quiet --filter role=worker | while read -r id; do shoal node rm "$id" </dev/null; done
+add
+import_busybox 2
+shoal svc create --name lone --constraint node.hostname==m2 busybox sleep 9999
+on 2 systemctl stop shoal
+says 'm2 is removed' shoal machine rm m2
+eventually is_clean 2

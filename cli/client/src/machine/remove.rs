@@ -77,6 +77,9 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
         move_context(cluster, &others).await?;
     }
     demote(cluster, &node).await?;
+    if !machine.facts.is_daemon_running && node.status.state != NodeState::Down {
+        machine.say("its daemon does not run, so this waits until the node counts as down");
+    }
     drain(cluster, id).await?;
     cluster.leave_entrance(&node).await?;
     // Only a valid id becomes part of a command.
@@ -177,17 +180,24 @@ async fn drain(cluster: &Cluster, id: &str) -> Result<()> {
     let baseline = Baseline::of(cluster).await?;
     say(&name(&node), "draining");
     set().await?;
-    wait_for("its tasks to stop", DRAIN_MAX, async || {
+    let is_down = wait_for("its tasks to stop", DRAIN_MAX, async || {
+        // A node whose daemon is gone never reports the end of its tasks.
+        if cluster.node(id).await?.status.state == NodeState::Down {
+            return Ok(true);
+        }
         let call = filtered(cluster.client.get(&["tasks"]), &[format!("node={id}")])?;
         let tasks: Vec<Task> = call.json().await?;
         let runs =
             |task: &&Task| matches!(task.status.state, TaskState::Starting | TaskState::Running);
         match tasks.iter().filter(runs).count() {
-            0 => Ok(()),
+            0 => Ok(false),
             count => Err(CliError::Refused(format!("{count} are still running"))),
         }
     })
     .await?;
+    if is_down {
+        return Ok(());
+    }
     baseline.wait(cluster, id, RECOVERY_MAX).await.map_err(|error| {
         let ways =
             "`shoal node activate` undoes the drain, and the same command removes the node anyway";
