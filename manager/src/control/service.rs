@@ -114,6 +114,7 @@ impl Handler for ReviewService {
         }
         warnings.extend(review::warnings(call.state, &spec, self.rollback));
         warnings.extend(detours::warnings(call.state, &spec));
+        warnings.extend(crate::rules::rollback::withheld_data_warnings(call.state, &spec));
         warnings.extend(labels::review(call.state, &spec));
         Ok(warnings)
     }

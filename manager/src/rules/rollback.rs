@@ -8,7 +8,7 @@ use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::service::UpdateState;
 use shoal_model::traefik::label_key;
-use shoal_model::{Labels, SecretId, Service, ServiceSpec, TaskState};
+use shoal_model::{Labels, Service, ServiceSpec, TaskState};
 
 /// The spec that a failed update returns to, if it has one.
 pub(crate) fn fallback(state: &State, service: &Service) -> Option<ServiceSpec> {
@@ -100,9 +100,28 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
     is_suggested && !is_refuted
 }
 
-/// Whether a one-off job has failed with the newest data of the secret, and none has completed with it. That data may be a typo.
-pub(crate) fn is_newest_in_doubt(state: &State, id: SecretId) -> bool {
+/// A warning for each secret of which a service with this spec lacks the newest data, [with reason](lacks_doubtful_data).
+pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    // A job gets the newest data with each run.
+    let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
+    let warning = |used: &SecretRef| {
+        format!(
+            "service `{}` keeps the data that it has of secret `{}`, because a job has failed with the newer data: if \
+             that is right all the same, deploy the files or update the secret again",
+            spec.name, used.name
+        )
+    };
+    secrets.filter(|used| lacks_doubtful_data(state, used)).map(warning).collect()
+}
+
+/// Whether the secret has newer data than `used`, with which a one-off job has failed and none has completed. That data
+/// may be a typo, so only a change that brings it may hand it out.
+pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
+    let id = used.id;
     let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
+    if used.kind != SecretKind::Secret || used.revision >= newest {
+        return false;
+    }
     let jobs = state.secret_users(id).filter(|user| {
         user.spec.job.is_some()
             && user.spec.schedule.is_none()

@@ -1,7 +1,7 @@
 //! The changes of a service: what creating, updating, rolling back and removing it write, and when they are refused.
 
 use super::volumes::{protection, writers};
-use super::{Failure, allocator, canary, defaults, expansion, validate};
+use super::{Failure, allocator, canary, defaults, expansion, rollback, validate};
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{Object, StoreAction};
@@ -182,7 +182,8 @@ pub(crate) fn creation(
 }
 
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
-/// `--force` and a new run of a job take the newest. An autoscaled service keeps its replicas.
+/// A new run of a job takes the newest, and so does `--force` unless a job has failed with it. An autoscaled service keeps
+/// its replicas.
 pub(crate) fn pinned(
     state: &State,
     spec: &ServiceSpec,
@@ -231,7 +232,17 @@ pub(crate) fn pinned(
         old.task.force_update < spec.task.force_update
             || (spec.job.is_some() && replaces_tasks(old, &kept))
     });
-    if renews { pin(None) } else { kept }
+    if !renews {
+        return kept;
+    }
+    let mut renewed = pin(None);
+    let pairs = renewed.task.container.secrets.iter_mut().zip(&kept.task.container.secrets);
+    for (used, held) in pairs {
+        if spec.job.is_none() && rollback::lacks_doubtful_data(state, held) {
+            used.revision = held.revision;
+        }
+    }
+    renewed
 }
 
 fn check_size(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {

@@ -87,6 +87,9 @@ going_back() {
     MIGRATION=broken PASSWORD=typo fail 4
     has 'a job has failed with the newer data' shoal stack rollback shop
     is new within shop_web cat /run/secrets/password
+    # Nor does a restart.
+    has 'a job has failed with the newer data' shoal svc restart shop_web
+    soon is new within shop_web cat /run/secrets/password
 }
 
 canary() {

@@ -10,7 +10,7 @@ use shoal_model::command::StoreAction;
 use shoal_model::control::Phase;
 use shoal_model::control::request::CreateSecret;
 use shoal_model::netstate::STACK_LABEL;
-use shoal_model::secret::{OnChange, SecretKind, SecretRef};
+use shoal_model::secret::{OnChange, SecretRef};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
@@ -126,15 +126,7 @@ impl<'a> Steps<'a> {
         }
         let mut warnings = review::warnings(state, &spec, self.is_rollback);
         warnings.extend(detours::warnings(state, &spec));
-        // A job gets the newest data with each run.
-        let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
-        warnings.extend(secrets.filter(|used| self.withholds_newest(state, used)).map(|used| {
-            format!(
-                "service `{name}` keeps the data that it has of secret `{}`, because a job has failed with the newer \
-                 data: if that is right all the same, deploy the files",
-                used.name
-            )
-        }));
+        warnings.extend(rollback::withheld_data_warnings(state, &spec));
         let rolled_back = stored.filter(|_| self.is_rollback);
         if rolled_back
             .is_some_and(|stored| rollback::with_guards(state, stored, spec.clone()) != spec)
@@ -276,10 +268,7 @@ impl<'a> Steps<'a> {
     /// Whether a service keeps the data that it has of this secret. A rollback must not spread what may have failed the
     /// deployment before it.
     fn withholds_newest(&self, state: &State, used: &SecretRef) -> bool {
-        self.is_rollback
-            && used.kind == SecretKind::Secret
-            && state.secret(used.id).is_some_and(|secret| used.revision < secret.newest.number)
-            && rollback::is_newest_in_doubt(state, used.id)
+        self.is_rollback && rollback::lacks_doubtful_data(state, used)
     }
 
     /// The spec with the ids that its networks, secrets and configs have now. Validation reports the missing ones.
