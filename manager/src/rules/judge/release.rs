@@ -88,8 +88,8 @@ pub(crate) fn unconfirmed_failures(service: &Service) -> Option<String> {
     let score = status.score.filter(|score| goes_on && is_clearly_worse(score.visitors, false))?;
     let name = &service.spec.name;
     Some(format!(
-        "service `{name}`: {score}. The new version stays, because too few clients, paths or \
-         ingress nodes have confirmed that; `shoal svc rollback {name}` takes it back"
+        "service `{name}`: {score}. The new version stays, because without its worst client, path or \
+         ingress node it does not clearly fail most requests; `shoal svc rollback {name}` takes it back"
     ))
 }
 
