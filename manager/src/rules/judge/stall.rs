@@ -61,12 +61,18 @@ impl Stall {
         self.since.map(|since| now.saturating_sub(since))
     }
 
+    /// Whether most requests have failed or hang since the new version last answered well.
+    pub(super) fn is_most(&self) -> bool {
+        self.evidence.as_ref().is_some_and(|all| is_worse(all.score().visitors))
+    }
+
     /// Whether most requests have failed or hang, also without any one client, path or node.
     pub(super) fn is_widespread(&self, has_second_node: bool) -> bool {
-        let is_worse = |view: Versions<Counts>| {
-            is_clearly_worse(Versions { new: at_worst(view.new), ..view }, false)
-        };
         let evidence = self.evidence.as_ref();
         evidence.is_some_and(|all| all.visitor_views(has_second_node).into_iter().all(is_worse))
     }
+}
+
+fn is_worse(view: Versions<Counts>) -> bool {
+    is_clearly_worse(Versions { new: at_worst(view.new), ..view }, false)
 }

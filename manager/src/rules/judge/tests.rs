@@ -146,6 +146,30 @@ fn a_version_that_hangs_on_all_but_its_front_page_fails_unless_it_recovers() {
 }
 
 #[test]
+fn what_earlier_tasks_have_left_unanswered_while_they_started_is_no_reason_for_a_warning() {
+    let release = Release { spec_version: 2, started_at: Timestamp(0), is_canary: false };
+    let mut trial = Trial::new(release, 0);
+    let node = NodeId::from_bits(1);
+    let answered = |served: u64, sent: u64| {
+        let counts = Counts { sent, served, failed: 0 };
+        Tally { clients: [counts; BUCKETS], paths: [counts; BUCKETS], probes: Counts::default() }
+    };
+    // The first new task is starting for 20 s. At the end of the wait, the third is, beside two that serve.
+    for (second, new_tasks, new) in [(0, 1, answered(0, 10)), (55, 3, answered(2, 3))] {
+        let now = Duration::from_secs(second);
+        let ids = Versions { old: 0..1, new: 1..1 + new_tasks };
+        let tasks = ids.map(|ids| ids.clone().map(TaskId::from_bits).collect());
+        trial.line_up(Lineup { tasks, percent: 0 }, now);
+        let tallies = Versions { old: answered(10, 10), new };
+        let serial = trial.comparison().serial;
+        trial.add(node, &Compared { serial, is_visited: true, tallies }, now);
+    }
+    let rules = Some(Rules { promote_after: None });
+    let verdict = trial.assess(rules, &BTreeSet::from([node]), Duration::from_secs(55));
+    assert_eq!(verdict, Verdict::NoObjection);
+}
+
+#[test]
 fn a_good_update_waits_only_until_it_is_known_to_be_good() {
     let slow = [Load { per_second: 0.5, ..CURL }];
     for (loads, millis) in [(&[][..], 200), (&[CROWD], 1_800), (&slow, 2_000)] {

@@ -305,7 +305,9 @@ impl Trial {
             return Verdict::Pending;
         }
         if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
-            let score = if stalls { self.score_with_unanswered() } else { score };
+            // The totals also hold what earlier tasks have left unanswered while they were starting.
+            let hangs = stalls && self.stall.is_most();
+            let score = if hangs { self.score_with_unanswered() } else { score };
             if is_clearly_worse(score.visitors, false) {
                 self.unconfirmed.get_or_insert(score);
             }
