@@ -147,7 +147,10 @@ impl Exchange<'_> {
         let sticky = self.sticky.or(binding.and_then(|binding| binding.task.as_deref()));
         loop {
             let kind = Kind { port: self.target.port, is_http2: self.is_http2, tls_name, owner };
-            let lease = self.target.service.choose(kind.port, sticky, tried);
+            let lease = match is_repeatable {
+                true => self.target.service.choose(kind.port, sticky, tried),
+                false => self.target.service.choose_for_one_try(kind.port, sticky, tried),
+            };
             if lease.is_none() && self.follow_route() {
                 tried.clear();
                 continue;

@@ -147,6 +147,24 @@ impl Service {
         let chosen = order.into_iter().skip(usize::from(!prefers_local)).find_map(in_group);
         chosen.or_else(|| all().next()).map(Task::lease)
     }
+
+    /// Chooses for a request that can't be repeated. Such a request is not spent on finding out whether a task is still
+    /// starting, if another task can take it.
+    pub(crate) fn choose_for_one_try(
+        &self,
+        port: u16,
+        sticky: Option<&[u8]>,
+        tried: &[Arc<Task>],
+    ) -> Option<Lease> {
+        let first = self.choose(port, sticky, tried)?;
+        if !first.task.seems_starting() {
+            return Some(first);
+        }
+        let mut left_out = self.tasks();
+        left_out.retain(|task| task.seems_starting() || task.is_avoided(port));
+        left_out.extend_from_slice(tried);
+        self.choose(port, sticky, &left_out).or(Some(first))
+    }
 }
 
 #[cfg(test)]
@@ -172,6 +190,25 @@ mod tests {
         let chosen: Vec<_> =
             (0..100).map(|_| service.choose(80, sticky, &[]).unwrap().task.id).collect();
         [0, 1, 2].map(|id| chosen.iter().filter(|it| **it == TaskId::from_bits(id)).count())
+    }
+
+    #[test]
+    fn a_request_that_can_not_be_repeated_spares_a_task_until_it_has_started() {
+        let service = Service::default();
+        service.update(&backends(&[0]));
+        let mut both = backends(&[0, 1]);
+        both.tasks[1].version = 2;
+        service.update(&both);
+        let [old, new] = [0, 1].map(|at| Arc::clone(&service.tasks()[at]));
+        let answer = |status| new.judge(new.meter.begin(None), status);
+        let gets_some = |tried: &[Arc<Task>]| {
+            (0..10).any(|_| service.choose_for_one_try(80, None, tried).unwrap().task.id == new.id)
+        };
+        answer(hyper::StatusCode::BAD_GATEWAY);
+        assert!(!gets_some(&[]));
+        assert!(gets_some(&[old]));
+        answer(hyper::StatusCode::OK);
+        assert!(gets_some(&[]));
     }
 
     #[test]

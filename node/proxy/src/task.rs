@@ -21,6 +21,8 @@ const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
 /// For so long a task of a new version is on trial. The leader has decided about one that hangs, or never starts, by then.
 const JUDGED_FOR: Duration = Duration::from_secs(60);
+/// A task that has said that it is starting is believed for so long, unless it gives another answer.
+const STARTING_BELIEVED_FOR: Duration = Duration::from_secs(5);
 /// So many open requests are enough to show that a new version hangs.
 const OPEN_FOR_VERDICT: u64 = 16;
 
@@ -42,6 +44,8 @@ pub(crate) struct Task {
     errors: AtomicU64,
     /// It has answered a visitor or a probe, so its program has loaded.
     has_answered: AtomicBool,
+    /// When it said that it is starting, if that was its last answer.
+    said_starting_at: Mutex<Option<Instant>>,
     /// When it joined tasks of an older version, if it did.
     pub(crate) released_at: OnceLock<Instant>,
     is_removed: AtomicBool,
@@ -78,6 +82,7 @@ impl Task {
             requests: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             has_answered: AtomicBool::new(false),
+            said_starting_at: Mutex::default(),
             released_at: OnceLock::new(),
             is_removed: AtomicBool::new(false),
             pool: Mutex::default(),
@@ -134,9 +139,19 @@ impl Task {
             && self.is_just_released()
     }
 
+    /// Whether its last answer, a moment ago, was that it [is starting](Self::is_starting).
+    pub(crate) fn seems_starting(&self) -> bool {
+        self.is_just_released()
+            && self.said_starting_at.lock().is_some_and(|at| at.elapsed() < STARTING_BELIEVED_FOR)
+    }
+
     /// Counts the answer to a visitor or a probe for the task's version. That of a task which is starting counts as none.
     pub(crate) fn judge(&self, attempt: Attempt, status: StatusCode) {
-        if !self.is_starting(status) {
+        let is_starting = self.is_starting(status);
+        if self.is_just_released() {
+            *self.said_starting_at.lock() = is_starting.then(Instant::now);
+        }
+        if !is_starting {
             self.has_answered.store(true, Relaxed);
             attempt.end(status.is_server_error());
         }
