@@ -1,5 +1,6 @@
 //! Gets one request to some task of a service: choosing, holding, and repeating what is safe to repeat.
 
+use crate::delivery::is_page;
 use crate::limits::Limits;
 use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
 use crate::locality::Outcome;
@@ -81,7 +82,7 @@ impl Exchange<'_> {
             self.target.service.note(outcome(&lease.task, sent_at, sent.as_ref()));
             let mut error = match sent {
                 Some(Ok(response)) => {
-                    let is_passed_over = self.note_answer(&lease.task, attempt, response.status());
+                    let is_passed_over = self.note_answer(&mut lease, attempt, &response);
                     if let Some(again) = spare.filter(|_| is_passed_over) {
                         tried.push(Arc::clone(&lease.task));
                         request = again;
@@ -121,10 +122,22 @@ impl Exchange<'_> {
 
     /// Counts an answer, and keeps requests away for a moment from a task that is still starting. Returns whether that is so,
     /// and another task can answer instead.
-    fn note_answer(&self, task: &Task, attempt: Attempt, status: StatusCode) -> bool {
+    fn note_answer(
+        &self,
+        lease: &mut Lease,
+        attempt: Attempt,
+        response: &Response<Incoming>,
+    ) -> bool {
         let port = self.target.port;
+        let status = response.status();
+        let task = &lease.task;
         task.count(status.is_server_error());
-        task.judge(attempt, status);
+        if is_page(response) {
+            task.note_status(status);
+            lease.page = Some(attempt);
+        } else {
+            task.judge(attempt, status);
+        }
         task.vitals.answered(port);
         if !task.is_starting(status) {
             return false;

@@ -22,7 +22,7 @@
 //!   and `task_tls`.
 //! * `limits` has all bounds.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
-//!   `visit` decides whether a request has failed for its route.
+//!   `visit` decides whether a request has failed for its route, and `delivery` waits with that for the body of a page.
 //!
 //! # What it never does
 //!
@@ -44,6 +44,7 @@ mod client_body;
 mod compression;
 mod cors;
 mod dead_machines;
+mod delivery;
 mod error_page;
 mod exchange;
 mod forward_auth;

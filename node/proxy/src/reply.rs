@@ -3,6 +3,7 @@
 use crate::access_log::Entry;
 use crate::activity::Open;
 use crate::compression::Encoder;
+use crate::delivery::Delivery;
 use crate::headers;
 use crate::limits::Place;
 use crate::link::BUFFER_BYTES;
@@ -39,6 +40,7 @@ pub(crate) struct Ticket {
 pub(crate) struct Reply {
     pub(crate) content: Content,
     pub(crate) encoder: Option<Box<Encoder>>,
+    pub(crate) delivery: Option<Delivery>,
     pub(crate) ticket: Ticket,
 }
 
@@ -137,10 +139,17 @@ impl Body for Reply {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Self { content, encoder, ticket } = self.get_mut();
+        let Self { content, encoder, delivery, ticket } = self.get_mut();
+        let mut poll_content = |context: &mut Context<'_>| {
+            let polled = content.poll_frame(context);
+            if let (Some(delivery), Content::Relayed(body, _)) = (&mut *delivery, &*content) {
+                delivery.note(&polled, body.is_end_stream());
+            }
+            polled
+        };
         let polled = match encoder {
-            Some(encoder) => encoder.poll_frame(context, |context| content.poll_frame(context)),
-            None => content.poll_frame(context),
+            Some(encoder) => encoder.poll_frame(context, poll_content),
+            None => poll_content(context),
         };
         match &polled {
             Poll::Pending => ticket.open.starved(),

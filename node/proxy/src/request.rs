@@ -2,6 +2,7 @@
 
 use crate::access_log::Entry;
 use crate::client_body::ClientBody;
+use crate::delivery::Delivery;
 use crate::exchange::Exchange;
 use crate::headers::{self, Client, is_in, text};
 use crate::meter::Origin;
@@ -38,18 +39,19 @@ pub(crate) async fn handle(
     let version = request.version();
     let upgrade_request = UpgradeRequest::of(&mut request);
     let mut encoder = None;
+    let mut delivery = None;
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
             let origin = Origin::visitor(client.address, request.uri().path());
             let waits_since = request.body().is_end_stream().then_some(started);
-            let visit = Visit::begin(&route, origin, request.uri().path(), waits_since);
+            let visit = Visit::begin(Arc::clone(&route), origin, request.uri().path(), waits_since);
             let tally = route.tallies.begin(started);
             let passage =
                 Passage { connection: &connection, route: &route, origin, client, tally: &tally };
             let mut wishes = route.options.wishes(&request, client);
-            let response =
+            let mut response =
                 passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
-            visit.answered(response.status(), matches!(response.body(), Content::Own(_)));
+            delivery = count_visit(visit, &mut response);
             route.count(response.status(), started.elapsed());
             tally.answered(response.status().as_u16());
             let limits = &connection.shared.limits;
@@ -80,12 +82,24 @@ pub(crate) async fn handle(
         entry.line.status = status.as_u16();
     }
     ticket.open.delivered();
-    let mut response = response.map(|content| Reply { content, encoder, ticket });
+    let mut response = response.map(|content| Reply { content, encoder, delivery, ticket });
     // Otherwise hyper promises such a client to keep a connection that it then closes.
     if version == Version::HTTP_10 && (is_last || response.body().size_hint().exact().is_none()) {
         *response.version_mut() = version;
     }
     response
+}
+
+/// Counts a visit at once, or returns what will count it when the body of its page has come.
+fn count_visit(visit: Visit, response: &mut Response<Content>) -> Option<Delivery> {
+    let status = response.status();
+    if let Content::Relayed(_, lease) = response.body_mut()
+        && let Some(attempt) = lease.page.take()
+    {
+        return Some(Delivery::new(visit, attempt, status));
+    }
+    visit.answered(status, matches!(response.body(), Content::Own(_)));
+    None
 }
 
 enum Direction {

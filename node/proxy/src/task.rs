@@ -147,14 +147,21 @@ impl Task {
 
     /// Counts the answer to a visitor or a probe for the task's version. That of a task which is starting counts as none.
     pub(crate) fn judge(&self, attempt: Attempt, status: StatusCode) {
+        if self.note_status(status) {
+            attempt.end(status.is_server_error());
+        }
+    }
+
+    /// Notes what a status says about the task's start. Returns whether the task is past that.
+    pub(crate) fn note_status(&self, status: StatusCode) -> bool {
         let is_starting = self.is_starting(status);
         if self.is_just_released() {
             *self.said_starting_at.lock() = is_starting.then(Instant::now);
         }
         if !is_starting {
             self.has_answered.store(true, Relaxed);
-            attempt.end(status.is_server_error());
         }
+        !is_starting
     }
 
     pub(crate) fn count(&self, is_error: bool) {
@@ -206,6 +213,7 @@ impl Task {
             link: None,
             is_spoiled: false,
             ends_anyhow: false,
+            page: None,
             is_awaited: true,
         }
     }
@@ -232,6 +240,8 @@ pub(crate) struct Lease {
     pub(crate) is_spoiled: bool,
     /// The response's body is whole however the connection ends.
     pub(crate) ends_anyhow: bool,
+    /// The request, if its answer is a page. That counts only when its body has come.
+    pub(crate) page: Option<Attempt>,
     is_awaited: bool,
 }
 

@@ -3,14 +3,15 @@
 use crate::meter::Origin;
 use crate::table::Route;
 use hyper::StatusCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A client that leaves after it has waited this long for an answer has met a failure.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// One request of a route. It is dropped without an answer if its client leaves.
-pub(crate) struct Visit<'a> {
-    route: &'a Route,
+pub(crate) struct Visit {
+    route: Arc<Route>,
     origin: Origin,
     /// It asks for the same path as the route's probes.
     is_for_front: bool,
@@ -18,15 +19,21 @@ pub(crate) struct Visit<'a> {
     waits_since: Option<Instant>,
 }
 
-impl<'a> Visit<'a> {
+impl Visit {
     pub(crate) fn begin(
-        route: &'a Route,
+        route: Arc<Route>,
         origin: Origin,
         path: &str,
         waits_since: Option<Instant>,
     ) -> Self {
         let front = route.key.path.as_str().trim_end_matches('/');
-        Self { route, origin, is_for_front: path.trim_end_matches('/') == front, waits_since }
+        let is_for_front = path.trim_end_matches('/') == front;
+        Self { route, origin, is_for_front, waits_since }
+    }
+
+    /// Notes whether the visitor waits for the task to send more of its answer.
+    pub(crate) fn set_waiting(&mut self, is_waiting: bool) {
+        self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
     }
 
     /// `is_own`: the proxy has made the answer.
@@ -47,7 +54,7 @@ impl<'a> Visit<'a> {
     }
 }
 
-impl Drop for Visit<'_> {
+impl Drop for Visit {
     fn drop(&mut self) {
         if self.waits_since.is_some_and(|since| since.elapsed() >= GIVEN_UP_AFTER) {
             self.count(StatusCode::GATEWAY_TIMEOUT, true);
@@ -57,15 +64,14 @@ impl Drop for Visit<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::meter::Meter;
     use crate::table::Table;
     use shoal_model::ServiceId;
     use shoal_model::ingress::{IngressState, ProxyHealth, ProxyRoute};
-    use std::sync::Arc;
 
-    fn table() -> Table {
+    pub(crate) fn table() -> Table {
         let route = ProxyRoute {
             service_id: ServiceId::from_bits(1),
             service_name: "web".to_owned(),
@@ -81,8 +87,13 @@ mod tests {
         Table::default().next(&state, &mut Vec::new()).0
     }
 
-    fn visit<'a>(route: &'a Route, path: &str, waits_since: Option<Instant>) -> Visit<'a> {
-        Visit::begin(route, Origin::visitor([192, 0, 2, 1].into(), path), path, waits_since)
+    fn visit(route: &Arc<Route>, path: &str, waits_since: Option<Instant>) -> Visit {
+        Visit::begin(
+            Arc::clone(route),
+            Origin::visitor([192, 0, 2, 1].into(), path),
+            path,
+            waits_since,
+        )
     }
 
     #[test]

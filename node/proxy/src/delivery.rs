@@ -1,0 +1,130 @@
+//! Decides whether a page was served, once its body has come.
+//!
+//! A program may send its status at once, and then hang on a lock or a database. The visitor has no page then, and neither
+//! the route nor the version may count one.
+
+use crate::headers;
+use crate::link::BUFFER_BYTES;
+use crate::meter::Attempt;
+use crate::visit::Visit;
+use bytes::Bytes;
+use hyper::body::{Body, Frame};
+use hyper::{Response, StatusCode};
+use std::io;
+use std::task::Poll;
+
+/// A successful answer whose body is on its way from the task.
+pub(crate) struct Delivery {
+    /// `None` once both are counted.
+    uncounted: Option<(Visit, Attempt)>,
+    status: StatusCode,
+    bytes: usize,
+    /// The client is ready for more, and the task has sent nothing.
+    awaits_task: bool,
+}
+
+/// Whether an answer is of use only as a whole. Any other body may be a stream, which is free to pause for as long as it likes.
+pub(crate) fn is_page(response: &Response<impl Body>) -> bool {
+    let body = response.body();
+    response.status().is_success()
+        && !body.is_end_stream()
+        && (body.size_hint().exact().is_some()
+            || headers::media_type(response.headers()).eq_ignore_ascii_case("text/html"))
+}
+
+impl Delivery {
+    pub(crate) fn new(mut visit: Visit, attempt: Attempt, status: StatusCode) -> Self {
+        visit.set_waiting(false);
+        Self { uncounted: Some((visit, attempt)), status, bytes: 0, awaits_task: false }
+    }
+
+    /// Notes what the task's body has given. `is_whole`: no more is to come.
+    ///
+    /// A large body counts after its first part. It is a download, and its pace is that of the client.
+    pub(crate) fn note(&mut self, polled: &Poll<Option<io::Result<Frame<Bytes>>>>, is_whole: bool) {
+        let Some((visit, _)) = &mut self.uncounted else { return };
+        self.awaits_task = polled.is_pending();
+        visit.set_waiting(self.awaits_task);
+        match polled {
+            Poll::Pending => {}
+            Poll::Ready(None) => self.count(self.status),
+            Poll::Ready(Some(Err(_))) => self.count(StatusCode::BAD_GATEWAY),
+            Poll::Ready(Some(Ok(frame))) => {
+                self.bytes += frame.data_ref().map_or(0, Bytes::len);
+                if is_whole || self.bytes >= BUFFER_BYTES {
+                    self.count(self.status);
+                }
+            }
+        }
+    }
+
+    fn count(&mut self, status: StatusCode) {
+        if let Some((visit, attempt)) = self.uncounted.take() {
+            visit.answered(status, false);
+            attempt.end(status.is_server_error());
+        }
+    }
+}
+
+impl Drop for Delivery {
+    /// A client that leaves while it waits for the task has had no answer. Any other is no fault of the task.
+    fn drop(&mut self) {
+        if !self.awaits_task {
+            self.count(self.status);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meter::{Meter, Origin};
+    use crate::visit::tests::table;
+    use std::sync::Arc;
+
+    #[derive(Debug, Clone, Copy)]
+    enum Step {
+        Silence,
+        Part(usize),
+        LastPart,
+        End,
+        Break,
+    }
+
+    #[test]
+    fn a_page_counts_when_it_is_whole_and_not_while_the_task_owes_the_rest() {
+        use Step::{Break, End, LastPart, Part, Silence};
+        let table = table();
+        let route = table.routes().next().unwrap();
+        for (steps, served_and_failed) in [
+            (&[Part(1), Silence][..], (0, 0)),
+            (&[Part(1), Silence, LastPart], (1, 0)),
+            (&[Silence, Part(1), End], (1, 0)),
+            (&[Part(BUFFER_BYTES), Silence, Break], (1, 0)),
+            (&[Part(1), Break], (0, 1)),
+            (&[Part(1)], (1, 0)),
+        ] {
+            let [of_route, of_version] = [(); 2].map(|()| Arc::new(Meter::default()));
+            route.meter.attach(&of_route);
+            let origin = Origin::visitor([192, 0, 2, 1].into(), "/");
+            let visit = Visit::begin(Arc::clone(route), origin, "/", None);
+            let attempt = Arc::clone(&of_version).begin(origin);
+            let mut delivery = Delivery::new(visit, attempt, StatusCode::OK);
+            for step in steps {
+                let data = |length| Poll::Ready(Some(Ok(Frame::data(vec![0; length].into()))));
+                let polled = match *step {
+                    Silence => Poll::Pending,
+                    Part(length) => data(length),
+                    LastPart => data(1),
+                    End => Poll::Ready(None),
+                    Break => Poll::Ready(Some(Err(io::ErrorKind::ConnectionReset.into()))),
+                };
+                delivery.note(&polled, matches!(step, LastPart));
+            }
+            drop(delivery);
+            for counts in [of_route, of_version].map(|meter| meter.take().visitors()) {
+                assert_eq!((counts.served, counts.failed), served_and_failed, "{steps:?}");
+            }
+        }
+    }
+}
