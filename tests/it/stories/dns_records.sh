@@ -66,15 +66,21 @@ all_answer() {
   done
 }
 visit() { outside unshare -m sh -c 'mount --bind resolv.conf /etc/resolv.conf && exec curl -fsS --noproxy "*" -m 10 http://shop.example.org'; }
+# What `shoal machine rm` asks the leader first.
+check_removal() { curl -sS --unix-socket "${DOCKER_HOST#unix://}" --json '{}' "http://shoal/shoal/v1/nodes/$1/check-removal"; }
 
 follows() {
   local node old begun took all=() rest=() ttl=2
   resolver
   use_provider rfc2136 "$world"
-  for node in $managers; do all+=("$(address "$node")"); shoal ingress address "$node" "${all[-1]}"; done
+  shoal ingress address manager1 "$first"
   shoal ingress dns enable --ttl ${ttl}s
   shoal svc update -d --route-add shop.example.org:8080,tls=off shop
+  soon is "$first" published shop.example.org
+  has 'the DNS records name no other node' check_removal manager1
+  for node in $managers; do all+=("$(address "$node")"); shoal ingress address "$node" "${all[-1]}"; done
   soon is "${all[*]}" published shop.example.org
+  is '' check_removal manager1
   soon all_answer
   is hello visit
 

@@ -118,7 +118,7 @@ async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// The leader refuses if data would be lost with the machine.
+/// The leader refuses if data or visitors would be lost with the machine.
 async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
     let removal = MachineRemoval { purge };
     let check = async || cluster.client.v1(&CHECK_REMOVAL, &[id]).body(&removal).send().await;

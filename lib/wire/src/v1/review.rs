@@ -18,7 +18,7 @@ pub const HELD_VOLUMES: Endpoint<Vec<Volume>> = Endpoint::new(
 pub const CHECK_REMOVAL: Endpoint<(), (), MachineRemoval> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/check-removal",
-    "Fails if data would be lost with a node's machine. Nothing is changed.",
+    "Fails if data or visitors would be lost with a node's machine. Nothing is changed.",
 );
 pub const REVIEW_POLICY: Endpoint<Warnings, (), VolumePolicy> = Endpoint::new(
     Method::Post,

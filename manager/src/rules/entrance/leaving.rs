@@ -4,6 +4,7 @@ use super::floating::is_moving_from;
 use crate::rules::records::{self, sends_visitors_to};
 use crate::store::State;
 use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, Standing};
+use shoal_model::floating::FloatingAddress;
 use shoal_model::{NodeId, Timestamp};
 
 /// How far a node that is drained or asked to leave has come. Every reboot, upgrade and removal goes by this.
@@ -59,15 +60,37 @@ fn awaited(state: &State, entrance: &Entrance, node_id: NodeId, now: Timestamp) 
 /// Whether visitors go on coming to a node that is out of service, because no node in service has a confirmed address or
 /// can hold a floating address.
 fn is_last_of_a_way(state: &State, entrance: &Entrance, node_id: NodeId) -> bool {
-    let is_published = || {
-        let published = records::target(state).addresses;
-        entrance.addresses_of(node_id).any(|address| published.contains(&address))
-    };
     entrance
         .floating
         .values()
         .any(|floating| !floating.is_removed && floating.holder == Some(node_id))
-        || (records::settings(state).is_some() && is_published())
+        || is_in_records(state, entrance, node_id)
+}
+
+/// Why visitors would be left without a way in if the node were gone for good, and what gives them another.
+pub(crate) fn sole_way_in(state: &State, node_id: NodeId) -> Option<String> {
+    let entrance = state.entrance()?;
+    let is_stuck = |floating: &FloatingAddress| {
+        floating.holder == Some(node_id) && floating.able.iter().all(|id| *id == node_id)
+    };
+    if let Some((address, _)) = entrance.floating.iter().find(|(_, floating)| is_stuck(floating)) {
+        return Some(format!(
+            "no other node can take the floating address {address} (see `shoal ingress floating ls`)"
+        ));
+    }
+    let has_address = |id: &NodeId| *id != node_id && entrance.addresses_of(*id).next().is_some();
+    (is_in_records(state, entrance, node_id) && !entrance.members.keys().any(has_address)).then(|| {
+        "the DNS records name no other node (`shoal ingress address` confirms the address of one)"
+            .to_owned()
+    })
+}
+
+fn is_in_records(state: &State, entrance: &Entrance, node_id: NodeId) -> bool {
+    if records::settings(state).is_none() {
+        return false;
+    }
+    let published = records::target(state).addresses;
+    entrance.addresses_of(node_id).any(|address| published.contains(&address))
 }
 
 /// Whether the node has returned from its last absence so far that the next one can leave.

@@ -23,7 +23,7 @@ mod tests;
 
 pub(crate) use changes::{change, depart};
 pub(crate) use floating_settings::{floating_views, forget_holders, own_addresses};
-pub(crate) use leaving::{is_settled, progress};
+pub(crate) use leaving::{is_settled, progress, sole_way_in};
 pub use members::is_ingress_node;
 pub(crate) use members::{assumed, is_followed, is_out_of_service, runs_proxy, unchecked};
 pub(crate) use paths::{is_cut_off, lacks_path};

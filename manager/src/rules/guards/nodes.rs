@@ -1,5 +1,6 @@
-//! What the drain or the removal of a node means for the data on it.
+//! What the drain or the removal of a node means for the data on it, and for its visitors.
 
+use crate::rules::entrance::sole_way_in;
 use crate::store::State;
 use shoal_model::control::Review;
 use shoal_model::{NodeId, NodeState, Volume};
@@ -51,7 +52,9 @@ pub(super) fn removal_warnings(state: &State, id: NodeId) -> Vec<String> {
             describe(state, volume)
         )
     });
-    tokens.chain(volumes).collect()
+    let visitors = sole_way_in(state, id)
+        .map(|reason| format!("visitors do not reach the sites any more, because {reason}"));
+    tokens.chain(volumes).chain(visitors).collect()
 }
 
 /// What would be lost with the node's machine. `purge`: its data is deleted too.
@@ -63,6 +66,11 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
     }
     if let Some(refusal) = state.volumes().find_map(|volume| spare_data(state, volume, id, purge)) {
         return Some(refusal);
+    }
+    if let Some(reason) = sole_way_in(state, id) {
+        return Some(format!(
+            "visitors would not reach the sites any more, because {reason}: mend that, or use --force"
+        ));
     }
     // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
     let held = state.volumes_by_node(id).filter(|volume| purge || !volume.bound_slots.is_empty());
