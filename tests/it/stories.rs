@@ -144,6 +144,11 @@ fn root_a_canary_gets_its_share_of_the_routes_only_until_it_is_aborted_or_promot
 }
 
 #[test]
+fn root_a_version_that_hangs_in_the_middle_of_its_pages_is_taken_back_or_reported() {
+    with_cluster(1, 0, async |test| play(test, "stalled_pages", &[]).await);
+}
+
+#[test]
 fn root_requests_roll_an_update_back_and_abort_or_promote_a_canary() {
     with_cluster(1, 1, async |test| tell(test, "judging", &[]).await);
 }
