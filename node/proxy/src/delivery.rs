@@ -12,12 +12,18 @@ use hyper::body::{Body, Frame};
 use hyper::{Response, StatusCode};
 use std::io;
 use std::task::Poll;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A task that still sends this long after its status is streaming the page, and does not hang.
+const STREAMS_AFTER: Duration = Duration::from_millis(400);
 
 /// A successful answer whose body is on its way from the task.
 pub(crate) struct Delivery {
     /// `None` once both are counted.
     uncounted: Option<(Visit, Attempt)>,
     status: StatusCode,
+    status_at: Instant,
     bytes: usize,
     /// The client is ready for more, and the task has sent nothing.
     awaits_task: bool,
@@ -35,12 +41,19 @@ pub(crate) fn is_page(response: &Response<impl Body>) -> bool {
 impl Delivery {
     pub(crate) fn new(mut visit: Visit, attempt: Attempt, status: StatusCode) -> Self {
         visit.set_waiting(false);
-        Self { uncounted: Some((visit, attempt)), status, bytes: 0, awaits_task: false }
+        Self {
+            uncounted: Some((visit, attempt)),
+            status,
+            status_at: Instant::now(),
+            bytes: 0,
+            awaits_task: false,
+        }
     }
 
     /// Notes what the task's body has given. `is_whole`: no more is to come.
     ///
-    /// A large body counts after its first part. It is a download, and its pace is that of the client.
+    /// A large body counts after its first part. It is a download, and its pace is that of the client. A streamed page
+    /// counts as soon as it is seen to be one, since its visitor is reading it meanwhile.
     pub(crate) fn note(&mut self, polled: &Poll<Option<io::Result<Frame<Bytes>>>>, is_whole: bool) {
         let Some((visit, _)) = &mut self.uncounted else { return };
         self.awaits_task = polled.is_pending();
@@ -51,7 +64,10 @@ impl Delivery {
             Poll::Ready(Some(Err(_))) => self.count(StatusCode::BAD_GATEWAY),
             Poll::Ready(Some(Ok(frame))) => {
                 self.bytes += frame.data_ref().map_or(0, Bytes::len);
-                if is_whole || self.bytes >= BUFFER_BYTES {
+                if is_whole
+                    || self.bytes >= BUFFER_BYTES
+                    || self.status_at.elapsed() >= STREAMS_AFTER
+                {
                     self.count(self.status);
                 }
             }
@@ -85,19 +101,22 @@ mod tests {
     #[derive(Debug, Clone, Copy)]
     enum Step {
         Silence,
+        LongSilence,
         Part(usize),
         LastPart,
         End,
         Break,
     }
 
-    #[test]
-    fn a_page_counts_when_it_is_whole_and_not_while_the_task_owes_the_rest() {
-        use Step::{Break, End, LastPart, Part, Silence};
+    #[tokio::test(start_paused = true)]
+    async fn a_page_counts_when_it_is_whole_and_not_while_the_task_owes_the_rest() {
+        use Step::{Break, End, LastPart, LongSilence, Part, Silence};
         let table = table();
         let route = table.routes().next().unwrap();
         for (steps, served_and_failed) in [
             (&[Part(1), Silence][..], (0, 0)),
+            (&[Part(1), Silence, Part(1), LongSilence], (0, 0)),
+            (&[Part(1), LongSilence, Part(1), Silence], (1, 0)),
             (&[Part(1), Silence, LastPart], (1, 0)),
             (&[Silence, Part(1), End], (1, 0)),
             (&[Part(BUFFER_BYTES), Silence, Break], (1, 0)),
@@ -114,6 +133,10 @@ mod tests {
                 let data = |length| Poll::Ready(Some(Ok(Frame::data(vec![0; length].into()))));
                 let polled = match *step {
                     Silence => Poll::Pending,
+                    LongSilence => {
+                        tokio::time::sleep(STREAMS_AFTER).await;
+                        Poll::Pending
+                    }
                     Part(length) => data(length),
                     LastPart => data(1),
                     End => Poll::Ready(None),
