@@ -3,13 +3,12 @@
 //! A program may send its status at once, and then hang on a lock or a database. The visitor has no page then, and neither
 //! the route nor the version may count one.
 
-use crate::headers;
 use crate::link::BUFFER_BYTES;
 use crate::meter::Attempt;
 use crate::visit::Visit;
 use bytes::Bytes;
-use hyper::body::{Body, Frame};
-use hyper::{Response, StatusCode};
+use hyper::StatusCode;
+use hyper::body::Frame;
 use std::io;
 use std::task::Poll;
 use std::time::Duration;
@@ -27,15 +26,6 @@ pub(crate) struct Delivery {
     bytes: usize,
     /// The client is ready for more, and the task has sent nothing.
     awaits_task: bool,
-}
-
-/// Whether an answer is of use only as a whole. Any other body may be a stream, which is free to pause for as long as it likes.
-pub(crate) fn is_page(response: &Response<impl Body>) -> bool {
-    let body = response.body();
-    response.status().is_success()
-        && !body.is_end_stream()
-        && (body.size_hint().exact().is_some()
-            || headers::media_type(response.headers()).eq_ignore_ascii_case("text/html"))
 }
 
 impl Delivery {
@@ -95,7 +85,7 @@ impl Drop for Delivery {
 mod tests {
     use super::*;
     use crate::meter::{Meter, Origin};
-    use crate::visit::tests::table;
+    use crate::table::Table;
     use std::sync::Arc;
 
     #[derive(Debug, Clone, Copy)]
@@ -111,7 +101,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_page_counts_when_it_is_whole_and_not_while_the_task_owes_the_rest() {
         use Step::{Break, End, LastPart, LongSilence, Part, Silence};
-        let table = table();
+        let table = Table::with_one_route();
         let route = table.routes().next().unwrap();
         for (steps, served_and_failed) in [
             (&[Part(1), Silence][..], (0, 0)),

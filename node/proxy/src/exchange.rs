@@ -1,6 +1,6 @@
 //! Gets one request to some task of a service: choosing, holding, and repeating what is safe to repeat.
 
-use crate::delivery::is_page;
+use crate::headers::is_page;
 use crate::limits::Limits;
 use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
 use crate::locality::Outcome;

@@ -42,6 +42,15 @@ pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
         .any(|endless| media_type.eq_ignore_ascii_case(endless))
 }
 
+/// Whether an answer is of use only as a whole. Any other body may be a stream, which is free to pause for as long as it likes.
+pub(crate) fn is_page(response: &hyper::Response<impl hyper::body::Body>) -> bool {
+    let body = response.body();
+    response.status().is_success()
+        && !body.is_end_stream()
+        && (body.size_hint().exact().is_some()
+            || media_type(response.headers()).eq_ignore_ascii_case("text/html"))
+}
+
 /// Tells caches that a response depends on the request's header `name`.
 pub(crate) fn vary(headers: &mut HeaderMap, name: &'static str) {
     if !has_item(headers, header::VARY, name) && !has_item(headers, header::VARY, "*") {

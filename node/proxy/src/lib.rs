@@ -65,6 +65,7 @@ mod rate_limit;
 mod readiness;
 mod redirect;
 mod reply;
+mod reply_body;
 mod request;
 mod request_headers;
 pub mod request_line;

@@ -160,7 +160,7 @@ pub(crate) enum HangUp {
 }
 
 impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
-    type Response = hyper::Response<crate::reply::Reply>;
+    type Response = hyper::Response<crate::reply_body::Reply>;
     type Error = HangUp;
     /// Boxed, so that an idle connection has no room for a request.
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;

@@ -1,15 +1,13 @@
-//! The body of a response on its way to the client.
+//! The responses for clients: the proxy's own, and those that it relays from tasks.
 
 use crate::access_log::Entry;
 use crate::activity::Open;
-use crate::compression::Encoder;
-use crate::delivery::Delivery;
 use crate::headers;
 use crate::limits::Place;
 use crate::link::BUFFER_BYTES;
 use crate::task::Lease;
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode, Version};
 use std::io;
@@ -35,13 +33,6 @@ pub(crate) struct Ticket {
     pub(crate) cookies: Vec<HeaderValue>,
     /// The request has passed the logins of its route.
     pub(crate) is_admitted: bool,
-}
-
-pub(crate) struct Reply {
-    pub(crate) content: Content,
-    pub(crate) encoder: Option<Box<Encoder>>,
-    pub(crate) delivery: Option<Delivery>,
-    pub(crate) ticket: Ticket,
 }
 
 pub(crate) fn text(status: StatusCode, text: String) -> Response<Content> {
@@ -114,7 +105,10 @@ pub(crate) async fn drain(mut body: Incoming, mut lease: Lease) {
 }
 
 impl Content {
-    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    pub(crate) fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match self {
             Self::Own(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Self::Relayed(body, lease) => {
@@ -127,57 +121,6 @@ impl Content {
                     polled.map(|frame| frame.filter(|frame| frame.is_ok() || !lease.ends_anyhow));
                 polled.map_err(io::Error::other)
             }
-        }
-    }
-}
-
-impl Body for Reply {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Self { content, encoder, delivery, ticket } = self.get_mut();
-        let mut poll_content = |context: &mut Context<'_>| {
-            let polled = content.poll_frame(context);
-            if let (Some(delivery), Content::Relayed(body, _)) = (&mut *delivery, &*content) {
-                delivery.note(&polled, body.is_end_stream());
-            }
-            polled
-        };
-        let polled = match encoder {
-            Some(encoder) => encoder.poll_frame(context, poll_content),
-            None => poll_content(context),
-        };
-        match &polled {
-            Poll::Pending => ticket.open.starved(),
-            Poll::Ready(_) => ticket.open.delivered(),
-        }
-        if let (Some(entry), Poll::Ready(Some(Ok(frame)))) = (&mut ticket.entry, &polled) {
-            entry.line.bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
-        }
-        polled
-    }
-
-    fn is_end_stream(&self) -> bool {
-        if let Some(encoder) = &self.encoder {
-            return encoder.is_end_stream();
-        }
-        match &self.content {
-            Content::Own(bytes) => bytes.is_none(),
-            Content::Relayed(body, _) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.content {
-            Content::Own(bytes) => {
-                SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64)
-            }
-            Content::Relayed(..) if self.encoder.is_some() => SizeHint::new(),
-            Content::Relayed(body, _) => body.size_hint(),
         }
     }
 }

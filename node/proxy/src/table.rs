@@ -309,3 +309,22 @@ impl Route {
         counters.duration_sum_us += micros;
     }
 }
+
+#[cfg(test)]
+impl Table {
+    pub(crate) fn with_one_route() -> Self {
+        let route = ProxyRoute {
+            service_id: ServiceId::from_bits(1),
+            service_name: "web".to_owned(),
+            port: 80,
+            options: Default::default(),
+            htpasswd: None,
+            auth_service_id: None,
+            stopped: None,
+            error_page: None,
+        };
+        let mut state = IngressState::default();
+        state.routes.insert("shop.test".parse().unwrap(), route);
+        Self::default().next(&state, &mut Vec::new()).0
+    }
+}

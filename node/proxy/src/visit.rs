@@ -64,28 +64,11 @@ impl Drop for Visit {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
     use crate::meter::Meter;
     use crate::table::Table;
-    use shoal_model::ServiceId;
-    use shoal_model::ingress::{IngressState, ProxyHealth, ProxyRoute};
-
-    pub(crate) fn table() -> Table {
-        let route = ProxyRoute {
-            service_id: ServiceId::from_bits(1),
-            service_name: "web".to_owned(),
-            port: 80,
-            options: Default::default(),
-            htpasswd: None,
-            auth_service_id: None,
-            stopped: None,
-            error_page: None,
-        };
-        let mut state = IngressState::default();
-        state.routes.insert("shop.test".parse().unwrap(), route);
-        Table::default().next(&state, &mut Vec::new()).0
-    }
+    use shoal_model::ingress::ProxyHealth;
 
     fn visit(route: &Arc<Route>, path: &str, waits_since: Option<Instant>) -> Visit {
         Visit::begin(
@@ -98,7 +81,7 @@ pub(crate) mod tests {
 
     #[test]
     fn only_a_client_that_leaves_after_a_long_wait_has_met_a_failure() {
-        let table = table();
+        let table = Table::with_one_route();
         let route = table.routes().next().unwrap();
         let meter = Arc::new(Meter::default());
         route.meter.attach(&meter);
@@ -123,7 +106,7 @@ pub(crate) mod tests {
             (&[("/a", 200), ("/a", 500), ("/", 500)], true),
             (&[("/", 302), ("/a", 200), ("/", 500)], true),
         ] {
-            let table = table();
+            let table = Table::with_one_route();
             let route = table.routes().next().unwrap();
             for (path, status) in answers {
                 visit(route, path, None).answered(StatusCode::from_u16(*status).unwrap(), false);
