@@ -110,7 +110,7 @@ pub(crate) struct RemoveArgs {
     /// Also delete all images, containers and volumes on the machines
     #[arg(long)]
     pub(crate) purge: bool,
-    /// Remove a node even if it holds volumes of services, or is the last one
+    /// Remove a node even if it holds volumes of services, is the only way in for visitors, or is the last one
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs
