@@ -1,10 +1,12 @@
 //! Embeds the dashboard, and makes optimised builds smaller. A profile can't hold linker flags.
+//!
+//! `cli/portable` has this script too.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed={}", root().join("cli/build.rs").display());
     let is = |name, value| env::var(name).is_ok_and(|found| found == value);
     // Only this target links with lld by default, and GNU ld lacks the option.
     if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") {
@@ -16,16 +18,21 @@ fn main() -> io::Result<()> {
     fs::write(out.join("page_files.rs"), format!("&[{}]", page_files()?.concat()))
 }
 
+/// The workspace's folder, seen from that of the package.
+fn root() -> &'static Path {
+    Path::new(if env!("CARGO_PKG_NAME") == "shoal-portable" { "../.." } else { ".." })
+}
+
 /// A pair of name and content, in Rust, for each file that `cargo xtask web` has built. There may be none. They are
 /// embedded in this crate because no other depends on it, so a new page costs little more than linking.
 fn page_files() -> io::Result<Vec<String>> {
-    let dist = Path::new("../web/dist");
+    let dist = root().join("web/dist");
     if !dist.is_dir() {
         // Cargo takes a missing path for one that has changed, and would build this crate each time.
-        println!("cargo::rerun-if-changed=../web");
+        println!("cargo::rerun-if-changed={}", root().join("web").display());
         return Ok(Vec::new());
     }
-    println!("cargo::rerun-if-changed=../web/dist");
+    println!("cargo::rerun-if-changed={}", dist.display());
     let mut files = Vec::new();
     for entry in fs::read_dir(dist.canonicalize()?)? {
         let entry = entry?;

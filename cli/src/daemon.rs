@@ -3,8 +3,8 @@
 use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use shoal_client::DaemonSetup;
 use shoal_daemon::{Invocation, Program, Setting, Shape};
+use shoal_host::DaemonSetup;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -82,7 +82,7 @@ pub(crate) fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
     }
 }
 
-/// Tells `shoal doctor` what the daemon would find, since the client does not depend on the daemon.
+/// Tells `shoal doctor` what the daemon would find, since `cli/host` does not depend on the daemon.
 pub(crate) fn setup(data_root: Option<&Path>) -> DaemonSetup {
     let found = shoal_daemon::preflight(data_root);
     DaemonSetup {

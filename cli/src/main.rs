@@ -5,7 +5,8 @@ mod daemon;
 #[cfg(test)]
 mod reference;
 
-use shoal_client::{PageFiles, Server};
+use shoal_client::PageFiles;
+use shoal_client::server::{Server, ServerCommand};
 use shoal_daemon::Program;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,17 +14,16 @@ use std::process::ExitCode;
 
 static PAGE: PageFiles = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
 
+const SERVER: Server = Server {
+    daemon_flags: |command| daemon::with_flags(command, Program::Shoal),
+    run: serve,
+    examine: |data_root| shoal_host::examine(&daemon::setup(data_root)),
+};
+
 fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
-        None => daemon::run_if_invoked().unwrap_or_else(|| {
-            shoal_client::main(
-                |command| daemon::with_flags(command, Program::Shoal),
-                serve,
-                daemon::setup,
-                PAGE,
-            )
-        }),
+        None => daemon::run_if_invoked().unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
     }
 }
 
@@ -40,16 +40,21 @@ fn shim(bundle: PathBuf) -> ExitCode {
     shoal_runtime::shim_main(shoal_runtime::ShimArgs { bundle })
 }
 
-fn serve(server: Server) -> ExitCode {
-    match server {
-        Server::Daemon(flags) => shoal_daemon::main(&daemon::invocation(&flags, Program::Shoal)),
-        Server::Shim { bundle } => shim(bundle),
-        Server::Netd { run_root, log } => shoal_daemon::netd_main(&run_root, &log),
-        Server::Proxy { listeners } => shoal_daemon::proxy_main(listeners),
-        Server::ProxyKeeper { run_root, access_log } => {
+fn serve(command: ServerCommand) -> ExitCode {
+    match command {
+        ServerCommand::Daemon(flags) => {
+            shoal_daemon::main(&daemon::invocation(&flags, Program::Shoal))
+        }
+        ServerCommand::Shim { bundle } => shim(bundle),
+        ServerCommand::Netd { run_root, log } => shoal_daemon::netd_main(&run_root, &log),
+        ServerCommand::Proxy { listeners } => shoal_daemon::proxy_main(listeners),
+        ServerCommand::ProxyKeeper { run_root, access_log } => {
             shoal_daemon::proxy_keeper_main(run_root, access_log)
         }
-        Server::Streams { socket } => shoal_daemon::streams_main(&socket),
-        Server::SocketKeeper { socket, inode } => shoal_daemon::socket_keeper_main(socket, inode),
+        ServerCommand::Streams { socket } => shoal_daemon::streams_main(&socket),
+        ServerCommand::SocketKeeper { socket, inode } => {
+            shoal_daemon::socket_keeper_main(socket, inode)
+        }
+        ServerCommand::Host(command) => shoal_host::run(command, || daemon::setup(None)),
     }
 }

@@ -35,6 +35,11 @@ pub(crate) fn shoal_program() -> PathBuf {
     program
 }
 
+/// The client alone, as a Mac has it: beside the `shoal` program.
+pub(crate) fn portable_program() -> PathBuf {
+    shoal_program().with_file_name("shoal-portable")
+}
+
 /// Docker's client: the program that `SHOAL_DOCKER` names, or else the one in `PATH`.
 pub(crate) fn docker_program() -> PathBuf {
     std::env::var_os("SHOAL_DOCKER").unwrap_or_else(|| "docker".into()).into()

@@ -1,6 +1,6 @@
 //! Debian machines with systemd as process 1. Each test is a script in `systemd/`; `lib.sh` there has its functions.
 
-use crate::harness::shoal_program;
+use crate::harness::{portable_program, shoal_program};
 use std::process::{Command, Stdio};
 
 macro_rules! machines_test {
@@ -29,6 +29,7 @@ fn play(script: &str) {
     let script = format!("{}/it/systemd/{script}.sh", env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new("timeout");
     command.args(["900", "bash", &script]).env("SHOAL", shoal_program()).stdin(Stdio::null());
+    command.env("SHOAL_PORTABLE", portable_program());
     let output = command.output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -151,21 +151,30 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-wire",
             "shoal-compose",
             "shoal-units",
-            "shoal-playground",
             "shoal-tree",
+            "shoal-transport",
+            "shoal-model",
+        ],
+    ),
+    (
+        "shoal-host",
+        &[
+            "shoal-client",
+            "shoal-playground",
             "shoal-overlay-net",
             "shoal-transport",
             "shoal-model",
         ],
     ),
+    ("shoal-portable", &["shoal-client"]),
     ("shoal-formats", &["shoal-model"]),
-    ("shoal-cli", &["shoal-client", "shoal-daemon", "shoal-runtime"]),
+    ("shoal-cli", &["shoal-client", "shoal-host", "shoal-daemon", "shoal-runtime"]),
 ];
 /// Crates that may use all others.
 const ANYTHING: &[&str] =
     &["shoal-tests", "shoal-benches", "shoal-xtask", "shoal-chaos", "shoal-playground"];
 /// Nothing but the command line and the tests uses the playground.
-const PLAYGROUND_USERS: &[&str] = &["shoal-client", "shoal-tests", "shoal-chaos"];
+const PLAYGROUND_USERS: &[&str] = &["shoal-host", "shoal-tests", "shoal-chaos"];
 /// Crates without a clock, randomness, threads or I/O.
 const PURE: &[(&str, &[&str])] = &[
     ("shoal-model", &[ATOMIC_FILE, SPAWN, BACKOFF, "tokio", "rand", "nix", "libc"]),

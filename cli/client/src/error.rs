@@ -7,14 +7,14 @@ use shoal_wire::v1::ErrorCode;
 use std::process::ExitCode;
 
 /// Exit code of a command that SIGINT ended, as shells have it.
-pub(crate) const INTERRUPTED: u8 = 130;
+pub const INTERRUPTED: u8 = 130;
 
 /// Why a daemon of 0.1.0 gives neither a refusal nor a warning.
 pub(crate) const OLD_DAEMON: &str = "the daemon is too old to check what this does to your data";
 
 /// A failed command.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CliError {
+pub enum CliError {
     /// The daemon answered with an error. Commands go by its code; the status is only passed on to the dashboard.
     #[error("Error response from daemon: {message}")]
     Daemon { status: StatusCode, code: ErrorCode, message: String },
@@ -64,12 +64,12 @@ pub(crate) enum CliError {
 }
 
 impl CliError {
-    pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
+    pub fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let action = action.into();
         move |err| Self::Io { action, err }
     }
 
-    pub(crate) fn file(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
+    pub fn file(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         move |err| Self::Io { action: format!("{verb} `{}`", path.display()), err }
     }
 
@@ -82,8 +82,16 @@ impl CliError {
         }
     }
 
-    pub(crate) fn refused(text: &str) -> Self {
+    pub fn refused(text: &str) -> Self {
         Self::Refused(text.to_owned())
+    }
+
+    /// For a `command` that works on the machine that runs it, in the binary that has only the client.
+    pub(crate) fn needs_server(command: &str) -> Self {
+        Self::Refused(format!(
+            "`shoal {command}` works on a Linux server, and this program is only the client. Run it \
+             there, or set a server up from here with `shoal machine init USER@HOST`"
+        ))
     }
 
     /// The daemon's code, if the error is the daemon's answer.
@@ -117,7 +125,7 @@ impl CliError {
     }
 
     /// Prints the message and returns the exit code.
-    pub(crate) fn report(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         if let Some(text) = self.text() {
             eprintln!("shoal: {text}");
         }
@@ -173,7 +181,7 @@ pub fn usage(error: &clap::Error) -> ExitCode {
     }
 }
 
-pub(crate) type Result<T> = std::result::Result<T, CliError>;
+pub type Result<T> = std::result::Result<T, CliError>;
 
 impl From<shoal_compose::Error> for CliError {
     fn from(err: shoal_compose::Error) -> Self {

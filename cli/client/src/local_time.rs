@@ -20,7 +20,7 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
 }
 
 /// `2026-11-21 01:23:45 +0100 CET`
-pub(crate) fn absolute(time: Timestamp) -> String {
+pub fn absolute(time: Timestamp) -> String {
     local(time).strftime("%F %T%.f %z %Z").to_string()
 }
 

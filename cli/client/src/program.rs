@@ -1,6 +1,18 @@
-//! The name that this program was called by.
+//! What this program is, and the name that it was called by.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static HAS_SERVER: AtomicBool = AtomicBool::new(true);
+
+pub(crate) fn set_has_server(has_server: bool) {
+    HAS_SERVER.store(has_server, Ordering::Relaxed);
+}
+
+/// Whether this binary has the daemon too. The client alone has not, also on Linux, so it must never be sent to a server.
+pub(crate) fn has_server() -> bool {
+    HAS_SERVER.load(Ordering::Relaxed)
+}
 
 /// `docker` if the program was called by that name, else `shoal`.
 pub(crate) fn program_name() -> &'static str {

@@ -6,29 +6,29 @@ use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-pub(crate) struct InstallArgs {
+pub struct InstallArgs {
     /// Only show what would change
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// Add this user to the group `shoal`, whose members may use the daemon and so become root
     #[arg(long, value_name = "NAME")]
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// Only write the files of a package, below DIR/usr
     #[arg(long, value_name = "DIR", conflicts_with = "user")]
-    pub(crate) root: Option<PathBuf>,
+    pub root: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct UninstallArgs {
+pub struct UninstallArgs {
     /// Only show what would change
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// Also delete all images, containers and volumes, the settings and the group
     #[arg(long)]
-    pub(crate) purge: bool,
+    pub purge: bool,
     /// Purge even if the machine has not left its cluster
     #[arg(short, long, requires = "purge")]
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 #[derive(Debug, Subcommand)]

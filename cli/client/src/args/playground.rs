@@ -5,20 +5,20 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// The default of `--dir`.
-pub(crate) const DIR_DEFAULT: &str = "/var/tmp/shoal-playground";
+pub const DIR_DEFAULT: &str = "/var/tmp/shoal-playground";
 
 // Where the playground is.
 #[derive(Debug, Args)]
-pub(crate) struct Place {
+pub struct Place {
     /// Playground directory (must be new or empty)
     #[arg(env = "SHOAL_PLAYGROUND", hide_env_values = true)]
     #[arg(long, default_value = DIR_DEFAULT, value_parser = |dir: &str| std::path::absolute(dir))]
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum PlaygroundCommand {
+pub enum PlaygroundCommand {
     /// Run a self-checking demo: start a cluster and a service, then kill a worker and the leader
     Demo {
         #[command(flatten)]

@@ -12,8 +12,8 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     alert, certificate, container, context, copy, image, ingress, inspect, logs, net, network,
-    node, playground, registry, remote, route, run, secret, service, stack, stats, status, swarm,
-    system, until_interrupted, volume,
+    node, registry, remote, route, run, secret, service, stack, stats, status, swarm, system,
+    until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -24,7 +24,6 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
     config::choose_dir(flags.config.as_deref());
     // These need no daemon: a broken context must not keep the user from mending it.
     match command {
-        Command::Playground(command) => playground::dispatch(command).await,
         Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),

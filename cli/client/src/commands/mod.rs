@@ -32,7 +32,6 @@ mod one_off;
 mod pin;
 mod placement;
 mod plan;
-pub(crate) mod playground;
 mod progress;
 mod prune;
 mod reach;
@@ -76,7 +75,7 @@ use std::io::Write;
 const CALLS_AT_ONCE_MAX: usize = 32;
 
 /// Writes to standard output; a reader that went away ends the command quietly.
-pub(crate) fn print(text: &str) -> Result<()> {
+pub fn print(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => Err(CliError::Exit(0)),

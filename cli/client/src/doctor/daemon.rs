@@ -1,7 +1,6 @@
 //! Asks the daemon about itself and, if it is a manager, about its cluster.
 
-use super::report::{Check, Finding, Status};
-use super::setup::DaemonSetup;
+use super::report::{Check, Examination, Finding, Status};
 use super::{cluster, paths};
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -33,10 +32,10 @@ fn text(error: &CliError) -> String {
     }
 }
 
-/// Why the daemon gave no `info`. `setup` is `None` if it is on another machine.
-pub(super) fn silent(error: &CliError, setup: Option<&DaemonSetup>) -> Finding {
-    match (error, setup) {
-        (CliError::Connect { socket, .. }, Some(DaemonSetup { has_run: false, .. }))
+/// Why the daemon gave no `info`. `machine` is `None` if it is on another machine.
+pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding {
+    match (error, machine) {
+        (CliError::Connect { socket, .. }, Some(Examination { has_run: false, .. }))
             if socket.ends_with(crate::connection::SHOAL_SOCKET) =>
         {
             Check::Daemon.skipped("Shoal has not run here yet; `shoal install` sets it up")

@@ -4,15 +4,10 @@
 
 mod cluster;
 mod daemon;
-mod kernel;
-mod machine;
 mod paths;
 pub(crate) mod report;
-mod security;
-mod setup;
 
-pub(crate) use report::{Check, Finding, Report};
-pub use setup::{DaemonSetup, ReadSetup};
+pub(crate) use report::{Check, Examine, Finding, Report};
 
 use crate::args::GlobalFlags;
 use crate::args::system::DoctorArgs;
@@ -29,16 +24,22 @@ use std::time::SystemTime;
 /// Exit code if a finding is an error.
 const EXIT_ERRORS: u8 = 1;
 
-pub(crate) async fn run(flags: &GlobalFlags, args: DoctorArgs, read: ReadSetup) -> Result<()> {
+/// `examine` is `None` in the client alone, whose machine runs no daemon.
+pub(crate) async fn run(
+    flags: &GlobalFlags,
+    args: DoctorArgs,
+    examine: Option<Examine>,
+) -> Result<()> {
     config::choose_dir(flags.config.as_deref());
     let format = args.format.format.as_deref().map(Format::parse).transpose()?;
     let mut report = if args.machine {
-        Report { findings: of_machine(&read(None)) }
+        let examine = examine.ok_or_else(|| CliError::needs_server("doctor --machine"))?;
+        Report { findings: examine(None).findings }
     } else {
         let client = Client::new(flags)?;
         match client.dialer.remote_shoal("doctor --format json") {
             Some(ssh) => through_ssh(ssh, &client.dialer.host).await?,
-            None => Report { findings: everything(&client, read).await },
+            None => Report { findings: everything(&client, examine).await },
         }
     };
     report.findings.sort_by_key(|finding| finding.check);
@@ -59,42 +60,20 @@ async fn through_ssh(mut ssh: tokio::process::Command, host: &str) -> Result<Rep
     })
 }
 
-async fn everything(client: &Client, read: ReadSetup) -> Vec<Finding> {
+async fn everything(client: &Client, examine: Option<Examine>) -> Vec<Finding> {
     let info = daemon::info(client).await;
     let now = Timestamp::from(SystemTime::now());
     let data_root = info.as_ref().ok().map(|info| Path::new(&info.docker_root_dir));
-    let setup = client.dialer.is_local().then(|| read(data_root));
-    let mut found = match &setup {
-        Some(setup) => {
-            let mut found = of_machine(setup);
-            found.extend(machine::certificate(setup, now));
-            found
-        }
+    let machine = examine.filter(|_| client.dialer.is_local()).map(|examine| examine(data_root));
+    let mut found = match &machine {
+        Some(machine) => machine.findings.iter().chain(&machine.certificate).cloned().collect(),
         None => {
             vec![Check::Kernel.skipped("to check the daemon's machine, run `shoal doctor` there")]
         }
     };
     match &info {
         Ok(info) => found.extend(daemon::check(client, info, now).await),
-        Err(error) => found.push(daemon::silent(error, setup.as_ref())),
+        Err(error) => found.push(daemon::silent(error, machine.as_ref())),
     }
-    found
-}
-
-fn of_machine(setup: &DaemonSetup) -> Vec<Finding> {
-    let mut found = kernel::check(Path::new("/"));
-    found.extend([
-        machine::disk(setup),
-        machine::clock(),
-        machine::docker(setup),
-        machine::programs(),
-    ]);
-    found.extend(machine::ports(setup));
-    found.extend(security::firewall(setup));
-    found.push(security::modules(Path::new("/")));
-    found.extend(setup.config_error.iter().map(|error| {
-        let fix = "correct the file, and test it with `shoal daemon --validate`";
-        Check::Daemon.error(format!("the daemon can't start: {error}"), fix)
-    }));
     found
 }

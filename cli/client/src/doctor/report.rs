@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_wire::v1::word;
 use std::fmt;
+use std::path::Path;
 
 /// The findings of one run, in the order of their checks.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -14,18 +15,18 @@ pub(crate) struct Report {
 /// One result of a check. A check that finds several problems has several.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Finding {
-    pub(crate) check: Check,
-    pub(crate) status: Status,
-    pub(crate) message: String,
+pub struct Finding {
+    pub check: Check,
+    pub status: Status,
+    pub message: String,
     /// What to do about a warning or an error. `None` if the message is the daemon's, which says that itself.
-    pub(crate) fix: Option<String>,
+    pub fix: Option<String>,
 }
 
 /// What was examined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Check {
+pub enum Check {
     Kernel,
     Modules,
     Cgroups,
@@ -51,7 +52,7 @@ pub(crate) enum Check {
 /// How a check has ended, from good to bad.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Status {
+pub enum Status {
     Ok,
     /// It could not be done here, or not by this user.
     Skipped,
@@ -60,6 +61,19 @@ pub(crate) enum Status {
     /// Something does not work until this is fixed.
     Error,
 }
+
+/// What was found on the machine that runs the command.
+#[derive(Debug)]
+pub struct Examination {
+    pub findings: Vec<Finding>,
+    /// The finding about this node's certificate, if it is a node.
+    pub certificate: Option<Finding>,
+    /// Whether a daemon has ever run here.
+    pub has_run: bool,
+}
+
+/// Examines this machine. The argument is the data root of a running daemon, which may have it from a flag.
+pub type Examine = fn(Option<&Path>) -> Examination;
 
 impl Report {
     /// The warnings and the errors.
@@ -84,28 +98,28 @@ impl Report {
 }
 
 impl Check {
-    pub(crate) fn ok(self, message: impl Into<String>) -> Finding {
+    pub fn ok(self, message: impl Into<String>) -> Finding {
         self.finding(Status::Ok, message)
     }
 
-    pub(crate) fn skipped(self, reason: impl Into<String>) -> Finding {
+    pub fn skipped(self, reason: impl Into<String>) -> Finding {
         self.finding(Status::Skipped, reason)
     }
 
-    pub(crate) fn warning(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
+    pub fn warning(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { fix: Some(fix.into()), ..self.finding(Status::Warning, message) }
     }
 
-    pub(crate) fn error(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
+    pub fn error(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { fix: Some(fix.into()), ..self.finding(Status::Error, message) }
     }
 
-    pub(crate) fn finding(self, status: Status, message: impl Into<String>) -> Finding {
+    pub fn finding(self, status: Status, message: impl Into<String>) -> Finding {
         Finding { check: self, status, message: message.into(), fix: None }
     }
 
     /// The `problems`, or else one finding that says what is well.
-    pub(crate) fn ok_unless(self, problems: Vec<Finding>, well: impl Into<String>) -> Vec<Finding> {
+    pub fn ok_unless(self, problems: Vec<Finding>, well: impl Into<String>) -> Vec<Finding> {
         if problems.is_empty() { vec![self.ok(well)] } else { problems }
     }
 }
@@ -118,7 +132,7 @@ impl fmt::Display for Finding {
 }
 
 /// The names in backticks, with commas between them.
-pub(super) fn quoted(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
+pub fn quoted(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
     Vec::from_iter(names.into_iter().map(|name| format!("`{name}`"))).join(", ")
 }
 

@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::destination::Destination;
 use crate::doctor::Report;
 use crate::error::{CliError, Result};
-use crate::install::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
+use crate::installed::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
 use crate::membership::membership;
 use crate::volume_programs::Program;
 use rustls::pki_types::CertificateDer;

@@ -6,7 +6,7 @@ use std::time::Duration;
 const DECIMAL_UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
 
 /// `4.26MB`: decimal units, three significant digits, as docker's tables.
-pub(crate) fn size(bytes: i64) -> String {
+pub fn size(bytes: i64) -> String {
     scaled(bytes, 1000.0, DECIMAL_UNITS, 3)
 }
 

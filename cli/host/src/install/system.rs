@@ -1,7 +1,6 @@
 //! The machine's own programs: systemd, and the tools for groups.
 
-use super::files::{PACKAGE_BINARY, PACKAGE_UNITS};
-use crate::error::{CliError, Result};
+use shoal_client::server::{CliError, PACKAGE_BINARY, PACKAGE_UNITS, Result};
 use std::fs::File;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};

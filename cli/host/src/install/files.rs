@@ -1,15 +1,9 @@
 //! The files of an installation, and where they go. A package and `shoal install` have the same ones.
 
-use crate::error::{CliError, Result};
 use clap_complete::Shell;
 use shoal_atomic_file::Durability;
+use shoal_client::server::{CliError, LOCAL_BINARY, PACKAGE_BINARY, Result};
 use std::path::{Path, PathBuf};
-
-pub(crate) const LOCAL_BINARY: &str = "/usr/local/bin/shoal";
-pub(crate) const PACKAGE_BINARY: &str = "/usr/bin/shoal";
-/// One of these exists if a package has installed Shoal.
-pub(crate) const PACKAGE_UNITS: [&str; 2] =
-    ["/usr/lib/systemd/system/shoal.service", "/lib/systemd/system/shoal.service"];
 
 macro_rules! packaging {
     ($name:literal) => {

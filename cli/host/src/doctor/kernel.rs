@@ -2,8 +2,8 @@
 //!
 //! `root` is `/`, except in tests.
 
-use super::report::{Check, Finding, quoted};
 use nix::sys::statvfs::{FsFlags, statvfs};
+use shoal_client::server::{Check, Finding, quoted};
 use std::collections::BTreeSet;
 use std::fs::{File, read_to_string};
 use std::path::Path;
@@ -145,7 +145,7 @@ fn cgroups(root: &Path) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::report::Status;
+    use shoal_client::server::Status;
     use std::io::Write as _;
 
     const RELEASE: &str = "proc/sys/kernel/osrelease";

@@ -1,12 +1,11 @@
 //! `shoal install`
 
 use super::changes::{Changes, warn};
-use super::files::{self, File, Layout, PACKAGE_BINARY, PACKAGE_UNITS};
+use super::files::{self, File, Layout};
 use super::system::{self, GROUP, Installation, OWN_BINARY, UNIT, Unit};
-use crate::args::machine::InstallArgs;
-use crate::error::{CliError, Result};
 use nix::sys::stat::{Mode, umask};
 use shoal_atomic_file::Durability;
+use shoal_client::server::{CliError, InstallArgs, PACKAGE_BINARY, PACKAGE_UNITS, Result};
 
 /// The unit itself waits for ever, since a boot with many containers may be slow.
 const START_SECONDS_MAX: &str = "120";

@@ -3,10 +3,9 @@
 use super::changes::{Changes, warn};
 use super::files::{self, Layout};
 use super::system::{self, GROUP, Installation, OWN_BINARY, UNIT, Unit};
-use crate::args::machine::UninstallArgs;
-use crate::doctor::DaemonSetup;
-use crate::error::{CliError, Result};
+use crate::doctor::setup::DaemonSetup;
 use nix::mount::{MntFlags, umount2};
+use shoal_client::server::{CliError, Result, UninstallArgs};
 use shoal_model::error::chain;
 use shoal_overlay_net::{InstanceTag, LocalNet, OverlayHandle};
 use std::io;

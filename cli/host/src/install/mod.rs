@@ -8,6 +8,5 @@ mod remove;
 mod set_up;
 mod system;
 
-pub(crate) use files::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
 pub(crate) use remove::uninstall;
 pub(crate) use set_up::install;

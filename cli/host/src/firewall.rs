@@ -3,8 +3,8 @@
 //! The rules are made with the firewall's own means, so its administrator sees them and can narrow them. All are marked
 //! with the name `shoal`, and no other rule is ever removed.
 
-use crate::error::{CliError, Result};
 use shoal_atomic_file::Durability;
+use shoal_client::server::{CliError, Result};
 use shoal_model::error::chain;
 use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{ChainName, Firewall, ListenPort, NFTABLES_CONF, Program};

@@ -1,6 +1,6 @@
 //! Prints each change to the machine, and makes it unless this is a dry run.
 
-use crate::error::Result;
+use shoal_client::server::Result;
 use std::fmt::Display;
 use std::io::Write as _;
 

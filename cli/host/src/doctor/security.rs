@@ -1,7 +1,7 @@
 //! The host's firewall, and the security modules that confine containers.
 
-use super::report::{Check, Finding};
 use super::setup::DaemonSetup;
+use shoal_client::server::{Check, Finding};
 use shoal_model::error::chain;
 use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
@@ -67,7 +67,7 @@ pub(super) fn modules(root: &Path) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::modules;
-    use crate::doctor::report::Status;
+    use shoal_client::server::Status;
 
     #[test]
     fn a_security_module_that_leaves_containers_unconfined_is_a_warning() {

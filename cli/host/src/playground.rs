@@ -1,14 +1,14 @@
 //! `shoal playground …`
 
-use crate::args::playground::{DIR_DEFAULT, PlaygroundCommand};
-use crate::commands::print;
-use crate::error::{CliError, INTERRUPTED, Result};
+use shoal_client::server::{
+    CliError, DIR_DEFAULT, INTERRUPTED, PlaygroundCommand, Result, print, run_to_end,
+};
 use shoal_playground::{
-    Cluster, ClusterOptions, DEMO_IMAGE, DaemonOptions, DemoError, Host, PlaygroundError, State,
-    Switch, check_machine, import_demo_image,
+    Cluster, ClusterOptions, DEMO_IMAGE, DaemonOptions, DemoError, EnterArgs, Host, HostInitArgs,
+    PlaygroundError, State, Switch, check_machine, import_demo_image,
 };
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::unix::{SignalKind, signal};
@@ -21,7 +21,20 @@ fn own_program() -> Result<PathBuf> {
     std::env::current_exe().map_err(CliError::io("find this program"))
 }
 
-pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
+pub(crate) fn run(command: PlaygroundCommand) -> ExitCode {
+    match command {
+        // These run before any thread exists: they change namespaces and fork.
+        PlaygroundCommand::HostInit { netns, hostname, tethered } => {
+            shoal_playground::host_init_main(&HostInitArgs { netns, hostname, tethered })
+        }
+        PlaygroundCommand::Enter { init_pid, detach, command } => {
+            shoal_playground::enter_main(&EnterArgs { init_pid, detach, command })
+        }
+        command => run_to_end(dispatch(command)),
+    }
+}
+
+async fn dispatch(command: PlaygroundCommand) -> Result<()> {
     match command {
         PlaygroundCommand::Demo { place, keep } => {
             let shown = shoal_playground::demo(own_program()?, place.dir.clone(), keep).await;
@@ -67,9 +80,10 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
         PlaygroundCommand::Fetch { times, https, root, address } => {
             fetch(times, &address, https.zip(root)).await
         }
-        PlaygroundCommand::HostInit { .. }
-        | PlaygroundCommand::Enter { .. }
-        | PlaygroundCommand::Web { .. } => {
+        PlaygroundCommand::Web { port } => {
+            web(port).await.map_err(CliError::io(format!("serve on port {port}")))
+        }
+        PlaygroundCommand::HostInit { .. } | PlaygroundCommand::Enter { .. } => {
             Err(CliError::Usage("this command is internal to the playground".to_owned()))
         }
     }
@@ -198,7 +212,7 @@ async fn cable(dir: &Path, name: &str, connected: bool) -> Result<()> {
 }
 
 /// The demo's web server, which responds with its container's identity. Exits at once when signalled.
-pub(crate) async fn web(port: u16) -> std::io::Result<()> {
+async fn web(port: u16) -> std::io::Result<()> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind(("0.0.0.0", port)).await?;
     let hostname = nix::unistd::gethostname()?.to_string_lossy().into_owned();

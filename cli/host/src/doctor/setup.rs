@@ -2,10 +2,7 @@
 
 use shoal_model::node::DiskShortage;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-
-/// Reads the [`DaemonSetup`]. The argument is the data root of a running daemon, which may have it from a flag.
-pub type ReadSetup = fn(Option<&Path>) -> DaemonSetup;
+use std::path::PathBuf;
 
 /// What the daemon would find if it started now, by its configuration file or else its defaults.
 #[derive(Debug)]

@@ -1,11 +1,9 @@
 //! Checks this machine's disk, clock, ports and certificate, and looks for a Docker. No daemon is needed.
 
-use super::report::{Check, Finding};
 use super::setup::DaemonSetup;
-use crate::local_time;
-use crate::render::human;
 use nix::sys::statfs::{FUSE_SUPER_MAGIC, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, statfs};
 use nix::sys::statvfs::FsFlags;
+use shoal_client::server::{Check, Finding, absolute_time, human_size};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
 use shoal_transport::files::IdentityFiles;
@@ -44,7 +42,7 @@ pub(super) fn disk(setup: &DaemonSetup) -> Finding {
         return Check::Disk.error(message, elsewhere);
     }
     let blocks = i64::try_from(disk.blocks_available()).unwrap_or(i64::MAX);
-    let free = human::size(blocks.saturating_mul(disk.block_size()));
+    let free = human_size(blocks.saturating_mul(disk.block_size()));
     match setup.disk_shortage {
         None => Check::Disk.ok(format!("{free} free for `{root}`")),
         Some(shortage) => Check::Disk.error(
@@ -141,11 +139,11 @@ pub(super) fn certificate(setup: &DaemonSetup, now: Timestamp) -> Option<Finding
 
 fn validity(identity: &Identity, now: Timestamp) -> Finding {
     let issued = identity.issued_at();
-    let end = local_time::absolute(identity.not_after());
+    let end = absolute_time(identity.not_after());
     let renew = "start the daemon, let it reach a manager at UDP 2377, and check the clock: it then \
                  renews the certificate by itself";
     if issued.since(now) > CLOCK_SKEW_MAX {
-        let issued = local_time::absolute(issued);
+        let issued = absolute_time(issued);
         let message = format!("this node's certificate is from {issued}: a clock is wrong");
         Check::Certificates.error(message, format!("here and on the managers, {SET_CLOCK}"))
     } else if identity.is_expired(now) {

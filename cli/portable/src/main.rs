@@ -1,0 +1,10 @@
+//! The client alone, without the daemon. This is the `shoal` of a Mac, and the tests run the same code on Linux.
+
+use shoal_client::PageFiles;
+use std::process::ExitCode;
+
+static PAGE: PageFiles = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
+
+fn main() -> ExitCode {
+    shoal_client::main(None, PAGE)
+}
