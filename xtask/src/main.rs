@@ -12,6 +12,7 @@ mod reboot;
 mod report;
 mod stacks;
 mod suite;
+mod toolchain;
 mod tools;
 mod upgrade;
 mod web;
