@@ -45,6 +45,7 @@ pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 /// The address of one daemon. Each request has a connection of its own, unless the client is limited.
 #[derive(Clone)]
 pub(crate) struct Client {
+    /// The machine that flags, environment or context name. Commands about one machine go nowhere else.
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) context: String,
     pub(crate) api_version: String,
