@@ -91,6 +91,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /services/{name}/progress", "web", "", ""),
         ("post /stacks/{name}/deploy", "shop", "", r#"{"File":"services: {}"}"#),
         ("get /stacks/{name}", "shop", "", ""),
+        ("get /stacks/{name}/watch", "shop", "", ""),
         ("get /stacks/{name}/content", "shop", "?version=1", ""),
         ("get /stacks/{name}/build-log", "shop", "?version=1", ""),
         ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),

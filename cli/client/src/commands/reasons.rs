@@ -67,6 +67,21 @@ impl Reasons {
         service: &str,
         progress: &Progress,
     ) -> String {
+        let mut explanation = None;
+        if is_waiting(progress) && Instant::now() >= self.ask_at {
+            explanation = explain::explain(client, service).await.ok();
+            self.ask_at = Instant::now() + QUESTION_PERIOD;
+        }
+        self.news_of(client, progress, explanation).await
+    }
+
+    /// Like [`Self::news`], for a caller that gets an explanation from time to time without asking.
+    pub(super) async fn news_of(
+        &mut self,
+        client: &Client,
+        progress: &Progress,
+        explanation: Option<Explanation>,
+    ) -> String {
         let mut news = String::new();
         if let Some(task) = self.new_failure(progress) {
             let failure = describe_failure(client, task).await;
@@ -75,12 +90,8 @@ impl Reasons {
                 self.last_failure = failure;
             }
         }
-        let is_waiting = progress.phase == Phase::Converging && progress.rolled_back.is_none();
-        if is_waiting && Instant::now() >= self.ask_at {
-            if let Ok(explanation) = explain::explain(client, service).await {
-                news.push_str(&self.changes(explanation));
-            }
-            self.ask_at = Instant::now() + QUESTION_PERIOD;
+        if let Some(explanation) = explanation.filter(|_| is_waiting(progress)) {
+            news.push_str(&self.changes(explanation));
         }
         news
     }
@@ -114,6 +125,10 @@ impl Reasons {
             .map(|part| format!("{} {}", part.names, part.text).trim_start().to_owned())
             .collect()
     }
+}
+
+fn is_waiting(progress: &Progress) -> bool {
+    progress.phase == Phase::Converging && progress.rolled_back.is_none()
 }
 
 async fn describe_failure(client: &Client, task: &TaskFailure) -> String {

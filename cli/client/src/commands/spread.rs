@@ -44,45 +44,77 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
 /// Waits until the images of a service that no registry has are on two nodes. If that does not happen, it warns and
 /// returns: the service itself runs well.
 pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
-    let began = Instant::now();
-    let mut active = began;
-    let mut is_printed = quiet;
+    let mut wait = CopyWait::new(quiet);
     let ended = wait_until(Changes::every(COPY_POLL), async || {
-        let unknown =
-            || format!("the managers can't tell whether the image of `{service}` is on two nodes");
-        let warning = match client.v1(&SECOND_COPY, &[service]).send().await {
-            Ok(SecondCopy::Missing { image, holder, progress }) => {
+        let copy = second_copy(client, service).await;
+        Ok(if wait.is_over(service, copy, || ()) { Look::Done(()) } else { Look::Pending })
+    });
+    // No look fails.
+    drop(ended.await);
+}
+
+/// Asks how far the second copy of a service's images has come.
+pub(super) async fn second_copy(client: &Client, service: &str) -> SecondCopy {
+    match client.v1(&SECOND_COPY, &[service]).send().await {
+        Ok(copy) => copy,
+        Err(error) if is_retryable(&error, client.has_had_answer()) => SecondCopy::Unknown,
+        // An older daemon does not know the question.
+        Err(_) => SecondCopy::Done,
+    }
+}
+
+/// The wait for the second copy of one service's images.
+pub(super) struct CopyWait {
+    began: Instant,
+    /// When a transfer was last seen.
+    active: Instant,
+    is_announced: bool,
+}
+
+impl CopyWait {
+    pub(super) fn new(quiet: bool) -> Self {
+        Self { began: Instant::now(), active: Instant::now(), is_announced: quiet }
+    }
+
+    /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_room` and prints a warning.
+    pub(super) fn is_over(
+        &mut self,
+        service: &str,
+        copy: SecondCopy,
+        make_room: impl FnOnce(),
+    ) -> bool {
+        let is_impossible =
+            matches!(copy, SecondCopy::Missing { progress: CopyProgress::Impossible, .. });
+        let warning = match copy {
+            SecondCopy::Done => return true,
+            SecondCopy::Unknown => {
+                format!("the managers can't tell whether the image of `{service}` is on two nodes")
+            }
+            SecondCopy::Missing { image, holder, progress } => {
                 if progress == CopyProgress::Transferring {
-                    active = Instant::now();
-                    if !std::mem::replace(&mut is_printed, true) {
+                    self.active = Instant::now();
+                    if !std::mem::replace(&mut self.is_announced, true) {
                         eprintln!("waiting for a second copy of image `{image}`");
                     }
                 }
-                let warning = |why: &str| {
-                    format!(
-                        "only node `{holder}` has the image of service `{service}`, because {why}. \
-                         If that node is lost, its tasks can't move: push the image to a registry, \
-                         or run `shoal image push --cluster {image}`"
-                    )
-                };
-                if progress == CopyProgress::Impossible {
-                    let why = "no other manager of its architecture is up";
-                    return Ok(Look::Done(Some(warning(why))));
-                }
-                warning(
+                let why = if is_impossible {
+                    "no other manager of its architecture is up"
+                } else {
                     "no manager has finished a copy (a manager takes none while its disk is more \
-                     than 75% full, or what its `image-disk-marks` says)",
+                     than 75% full, or what its `image-disk-marks` says)"
+                };
+                format!(
+                    "only node `{holder}` has the image of service `{service}`, because {why}. \
+                     If that node is lost, its tasks can't move: push the image to a registry, \
+                     or run `shoal image push --cluster {image}`"
                 )
             }
-            Ok(SecondCopy::Unknown) => unknown(),
-            Err(error) if is_retryable(&error, client.has_had_answer()) => unknown(),
-            // An older daemon does not know the question.
-            Ok(SecondCopy::Done) | Err(_) => return Ok(Look::Done(None)),
         };
-        let is_late = active.elapsed() > COPY_IDLE_MAX || began.elapsed() > COPY_WAIT_MAX;
-        Ok(if is_late { Look::Done(Some(warning)) } else { Look::Pending })
-    });
-    if let Ok(Some(warning)) = ended.await {
-        eprintln!("WARNING: {warning}");
+        let is_late = self.active.elapsed() > COPY_IDLE_MAX || self.began.elapsed() > COPY_WAIT_MAX;
+        if is_impossible || is_late {
+            make_room();
+            eprintln!("WARNING: {warning}");
+        }
+        is_impossible || is_late
     }
 }

@@ -1,8 +1,10 @@
 //! Stacks: deployments that the leader carries out, and the versions that it keeps.
 
-use super::endpoint::{DockerObject, Endpoint, Method};
+use super::endpoint::{DockerObject, Endpoint, Lines, Method};
+use super::image::SecondCopy;
 use super::plan::ServicePlan;
 use super::progress::Progress;
+use super::service::Explanation;
 use crate::define::{objects, words};
 use crate::docker::network::NetworkCreate;
 use crate::docker::secret::SecretSpec;
@@ -38,6 +40,12 @@ pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
     Method::Get,
     "/stacks/{name}",
     "Lists the kept versions of a stack, and tells how far the newest has come.",
+);
+pub const WATCH_STACK: Endpoint<Lines<StackUpdate>> = Endpoint::new(
+    Method::Get,
+    "/stacks/{name}/watch",
+    "Streams the status of a stack after each change, and about once a second. It ends when the deployment has ended and \
+     its images have their second copies, or when this manager can't go on.",
 );
 pub const CONTENT: Endpoint<StackContent, ContentQuery> = Endpoint::new(
     Method::Get,
@@ -248,6 +256,23 @@ objects! {
         rollback_cause: Option<String>,
         /// Set until the deployment's canary is promoted or aborted.
         canary: Option<StackCanary>,
+    }
+
+    /// One line of the watch of a stack.
+    pub struct StackUpdate {
+        status: StackStatus,
+        /// By the names of the services that exist and were released.
+        notes: BTreeMap<String, ServiceNotes>,
+    }
+
+    /// What other routes say about a service of a deployment, so that a client need not ask for each.
+    pub struct ServiceNotes {
+        /// Why it has not converged. One line in each second has it, from two seconds after the release.
+        explanation: Option<Explanation>,
+        /// Those of its progress, from the moment at which it has converged or failed.
+        warnings: Vec<String>,
+        /// Only in the stage `converged`.
+        second_copy: Option<SecondCopy>,
     }
 
     /// The canary of a stack.

@@ -40,6 +40,7 @@ mod rollouts;
 mod secrets;
 mod services;
 mod shoal;
+mod stack_watch;
 mod stacks;
 mod status;
 mod swarm;
@@ -92,6 +93,7 @@ pub(crate) fn table() -> Vec<Route> {
         secrets::routes,
         services::routes,
         shoal::routes,
+        stack_watch::routes,
         stacks::routes,
         status::routes,
         swarm::routes,

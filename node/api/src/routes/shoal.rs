@@ -17,7 +17,7 @@ use shoal_model::images::{CopyProgress, SecondCopy};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::RpcError;
 use shoal_model::task::Refusal;
-use shoal_model::{Node, NodeRole};
+use shoal_model::{Node, NodeRole, ServiceId};
 use shoal_overlay_net::{NodeNetCheck, PeerCheck, PeerPath};
 use shoal_queries::questions::{CheckNetwork, ReadUsage};
 use shoal_transport::{JoinToken, ca};
@@ -45,6 +45,10 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn explain(api: Api, call: V1) -> ApiResult<service::Explanation> {
     let id = cluster::service(&api, &call.name).await?.service.id;
+    explanation_of(&api, id).await
+}
+
+pub(super) async fn explanation_of(api: &Api, id: ServiceId) -> ApiResult<service::Explanation> {
     let node = |node: NodeRefusal| service::NodeRefusals {
         node_id: node.node_id.to_string(),
         node_name: node.node_name,
@@ -59,7 +63,7 @@ async fn explain(api: Api, call: V1) -> ApiResult<service::Explanation> {
         nodes: task.nodes.into_iter().map(node).collect(),
         recovered: task.recovered,
     };
-    let found = ask(&api, ExplainService(id)).await?;
+    let found = ask(api, ExplainService(id)).await?;
     let tasks = found.tasks.into_iter().map(task).collect();
     Ok(service::Explanation { summary: found.summary, tasks })
 }
@@ -87,6 +91,13 @@ async fn nodes_by_name(api: &Api) -> ApiResult<Vec<Node>> {
 
 async fn second_copy(api: Api, call: V1) -> ApiResult<image::SecondCopy> {
     let service_id = cluster::service(&api, &call.name).await?.service.id;
+    second_copy_of(&api, service_id).await
+}
+
+pub(super) async fn second_copy_of(
+    api: &Api,
+    service_id: ServiceId,
+) -> ApiResult<image::SecondCopy> {
     Ok(match api.images.second_copy(service_id).await? {
         SecondCopy::Done => image::SecondCopy::Done,
         SecondCopy::Unknown => image::SecondCopy::Unknown,

@@ -10,6 +10,7 @@ use crate::commands::print;
 use crate::connection::config::variable;
 use crate::error::{CliError, Result};
 use crate::render::build_steps::Steps;
+use futures_util::future;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::error::printable;
 use shoal_model::release::BUILD_LOG_BYTES_MAX;
@@ -36,6 +37,7 @@ pub(super) async fn due(
     args: &DeployArgs,
     services: &[Service],
 ) -> Result<Vec<DueBuild>> {
+    let existing = existing(client, args, services).await;
     let mut due = Vec::<DueBuild>::new();
     let mut skipped = BTreeSet::new();
     for service in services.iter().filter(|_| !args.no_build) {
@@ -47,7 +49,7 @@ pub(super) async fn due(
                 return Err(failed(&service.place, &image, why));
             }
             None if args.build || service.pull == Some(Pull::Build) => {}
-            None if !exists(client, &image).await => {}
+            None if !existing.contains(image.as_str()) => {}
             None => {
                 skipped.insert(image);
                 continue;
@@ -70,6 +72,22 @@ pub(super) async fn due(
         );
     }
     Ok(due)
+}
+
+/// Those of the images that are built only if they are missing, and are not. All are asked for at once.
+async fn existing<'a>(
+    client: &Client,
+    args: &DeployArgs,
+    services: &'a [Service],
+) -> BTreeSet<&'a str> {
+    if args.no_build || args.build {
+        return BTreeSet::new();
+    }
+    let is_optional =
+        |service: &&Service| service.build.is_some() && service.pull != Some(Pull::Build);
+    let names: BTreeSet<&str> = services.iter().filter(is_optional).map(Service::image).collect();
+    let answers = future::join_all(names.iter().map(|name| exists(client, name))).await;
+    names.into_iter().zip(answers).filter_map(|(name, is_there)| is_there.then_some(name)).collect()
 }
 
 /// The names of the services' images that the builds make.

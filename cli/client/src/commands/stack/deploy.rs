@@ -16,7 +16,7 @@ use shoal_wire::docker::service as docker;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
     DEPLOY, Dependency, DependencyCondition, DeployOptions, DeployRequest, Deployed, StackNetwork,
-    StackSecret, StackService,
+    StackSecret, StackService, StackVersion,
 };
 
 /// Without `name`, the stack has the name that Compose would give the project.
@@ -36,13 +36,12 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     if let Some(text) = &args.promote_after {
         set_promotion(&mut stack, text)?;
     }
-    // Read first, so that a deployment that overtakes this one during its builds is not overwritten.
-    let before = match watch::status(client, &name).await {
-        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => None,
-        status => status?.versions.pop(),
-    };
-    let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
-    let due = builds::due(client, args, &stack.services).await?;
+    // The version is read before the builds, so that a deployment that overtakes this one meanwhile is not overwritten.
+    let (before, present, due) = tokio::try_join!(
+        newest_version(client, &name),
+        client.get(&["services"]).json::<Vec<docker::Service>>(),
+        builds::due(client, args, &stack.services),
+    )?;
     exposure::warnings(due.iter().map(|due| &due.build), &private_files).iter().for_each(warn);
     // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
     let (release, build_log) = if options.plan {
@@ -68,6 +67,14 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     let outcome = summary::Outcome::of(&deployed, before.map(|version| version.version));
     watch::report(client, &name, deployed, &args.wait).await?;
     summary::show(client, &name, &outcome, &args.wait).await
+}
+
+/// `None` if the stack has none yet.
+async fn newest_version(client: &Client, stack: &str) -> Result<Option<StackVersion>> {
+    match watch::status(client, stack).await {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(None),
+        status => Ok(status?.versions.pop()),
+    }
 }
 
 /// A manager of 0.1.0 refuses the fields that it does not know, so it gets a version without a name.

@@ -18,6 +18,7 @@ mod release;
 mod remove;
 mod rights;
 mod summary;
+mod updates;
 mod versions;
 mod watch;
 

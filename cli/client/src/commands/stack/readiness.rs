@@ -2,31 +2,34 @@
 
 use super::images::Built;
 use crate::client::Client;
+use futures_util::future;
 use shoal_compose::{Condition, Service};
 use shoal_wire::docker::image::ImageInspect;
 
 /// One warning for each such service. In a plan, one whose image is yet to be built gets none.
 pub(super) async fn warnings(client: &Client, services: &[Service], built: &Built) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut questions = Vec::new();
     for awaited in services.iter().filter(|service| !declares_readiness(service)) {
-        let Some(waiting) = services.iter().find(|other| awaits_health(other, awaited)) else {
-            continue;
-        };
-        if built.is_planned && built.images.contains(awaited.image()) {
-            continue;
+        let waiting = services.iter().find(|other| awaits_health(other, awaited));
+        let is_unbuilt = built.is_planned && built.images.contains(awaited.image());
+        if let Some(waiting) = waiting.filter(|_| !is_unbuilt) {
+            questions.push(warning(client, awaited, waiting));
         }
-        let proviso = match image_has_check(client, awaited.image()).await {
-            Some(true) => continue,
-            Some(false) => "",
-            None => "unless its image has one, ",
-        };
-        warnings.push(format!(
-            "{}: service `{}` has no health check, so {proviso}`{}` waits only until its container runs: give it a \
-             `healthcheck`",
-            awaited.place, awaited.name, waiting.name
-        ));
     }
-    warnings
+    future::join_all(questions).await.into_iter().flatten().collect()
+}
+
+async fn warning(client: &Client, awaited: &Service, waiting: &Service) -> Option<String> {
+    let proviso = match image_has_check(client, awaited.image()).await {
+        Some(true) => return None,
+        Some(false) => "",
+        None => "unless its image has one, ",
+    };
+    Some(format!(
+        "{}: service `{}` has no health check, so {proviso}`{}` waits only until its container runs: give it a \
+         `healthcheck`",
+        awaited.place, awaited.name, waiting.name
+    ))
 }
 
 fn awaits_health(waiting: &Service, awaited: &Service) -> bool {

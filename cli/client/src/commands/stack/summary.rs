@@ -40,14 +40,19 @@ pub(super) async fn show(
     if flags.plan || flags.quiet || objects::detaches(flags.detach) {
         return Ok(());
     }
-    let status = watch::status(client, stack).await.unwrap_or_default();
+    let (status, services, routes) = tokio::join!(
+        watch::status(client, stack),
+        objects::services(client, stack),
+        client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send(),
+    );
+    let status = status.unwrap_or_default();
     let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
-    let services = objects::services(client, stack).await.unwrap_or_default();
+    let services = services.unwrap_or_default();
     let stopped = services.iter().filter(|service| is_scaled_to_zero(service)).map(|service| {
         let name = &service.spec.name;
         format!("{name} is scaled to 0: `shoal svc scale {name}=1` starts it")
     });
-    let addresses = addresses(client, &services).await.unwrap_or_default();
+    let addresses = routes.map(|routes| addresses(&routes, &services)).unwrap_or_default();
     let lines = stopped.chain(addresses).map(|line| format!("  {}\n", escaped(&line)));
     print(&format!("{heading}\n{}", lines.collect::<String>()))
 }
@@ -73,15 +78,14 @@ fn is_scaled_to_zero(service: &Service) -> bool {
 }
 
 /// The addresses of the services' routes. If they have none, their published ports.
-async fn addresses(client: &Client, services: &[Service]) -> Result<Vec<String>> {
-    let routes = client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send().await?;
+fn addresses(routes: &[RouteStatus], services: &[Service]) -> Vec<String> {
     let own_url = |route: &RouteStatus| {
         let service = services.iter().find(|service| service.id == route.service_id)?;
         Some(url(route, service))
     };
     let urls: Vec<_> = routes.iter().filter(|route| !route.closed).filter_map(own_url).collect();
     if !urls.is_empty() {
-        return Ok(urls);
+        return urls;
     }
     let mut ports = Vec::new();
     for service in services {
@@ -91,7 +95,7 @@ async fn addresses(client: &Client, services: &[Service]) -> Result<Vec<String>>
         }));
     }
     ports.sort();
-    Ok(ports)
+    ports
 }
 
 fn url(route: &RouteStatus, service: &Service) -> String {

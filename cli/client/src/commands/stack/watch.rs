@@ -3,24 +3,26 @@
 use super::board::Board;
 use super::objects::{self, warn};
 use super::outcome;
+use super::updates::Updates;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::converge;
 use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
-use crate::commands::{plan, print, spread};
+use crate::commands::spread::{self, CopyWait};
+use crate::commands::{plan, print};
 use crate::error::{CliError, Result};
 use crate::render::list;
 use crate::spec::parse;
-use crate::wait::{Changes, Look, goes_on, retry, wait_until};
+use crate::wait::{Changes, Look, goes_on, wait_until};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::plan::Plan;
-use shoal_wire::v1::progress::{PROGRESS, Phase};
 use shoal_wire::v1::stack::{
     ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, RunningVersion, STATUS,
-    ServiceStatus, StackStatus, Stage,
+    ServiceNotes, ServiceStatus, StackStatus, StackUpdate, Stage,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
     let timeout = flags.timeout.as_deref().map(|text| parse::duration("--timeout", text));
@@ -78,9 +80,10 @@ pub(super) async fn follow(
     quiet: bool,
 ) -> Result<()> {
     let board = Board::new(quiet || detach);
-    let (seen, pruned) = Default::default();
+    let (seen, copies, pruned) = Default::default();
     let Deployed { deployment_id, unchanged, .. } = deployed;
-    let mut watcher = Watcher { client, stack, unchanged, detach, quiet, board, seen, pruned };
+    let mut watcher =
+        Watcher { client, stack, unchanged, detach, quiet, board, seen, copies, pruned };
     converge::until_interrupted(watcher.run(deployment_id), &format!("stack wait {stack}")).await
 }
 
@@ -95,23 +98,30 @@ struct Watcher<'a> {
     board: Board,
     /// The released services by name, each with its last stage and what was said about it.
     seen: BTreeMap<String, (Stage, Reasons)>,
+    /// The services that have converged, but whose images may still be on one node only.
+    copies: BTreeMap<String, CopyWait>,
     /// How many of the pruned objects were printed.
     pruned: usize,
 }
 
 impl Watcher<'_> {
     async fn run(&mut self, deployment_id: &str) -> Result<()> {
-        let changes = Changes::watch(self.client, "service,task", None).await;
-        wait_until(changes, async || self.look(deployment_id).await).await
+        let mut updates = Updates::new(self.client, self.stack);
+        // Each look waits for its update.
+        wait_until(Changes::every(Duration::ZERO), async || {
+            let update = updates.next().await;
+            self.look(deployment_id, update).await
+        })
+        .await
     }
 
-    async fn look(&mut self, deployment_id: &str) -> Result<Look<()>> {
-        let status = match retry(self.client, || status(self.client, self.stack)).await {
+    async fn look(&mut self, deployment_id: &str, update: Result<StackUpdate>) -> Result<Look<()>> {
+        let StackUpdate { status, notes } = match update {
             Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
                 return Err(self.lost("it was removed"));
             }
             Err(error) => return Err(goes_on(error, &format!("shoal stack ps {}", self.stack))),
-            Ok(status) => status,
+            Ok(update) => update,
         };
         let current = status.versions.last().cloned().unwrap_or_default();
         if current.deployment_id != deployment_id {
@@ -123,9 +133,10 @@ impl Watcher<'_> {
                 format!("another deployment has taken over, with version {}", current.version);
             return Err(self.lost(&why));
         }
-        self.show(&status).await?;
+        self.show(&status, &notes).await?;
         let waiting = || status.services.iter().filter(|service| service.stage == Stage::Waiting);
         match current.state {
+            _ if !self.copies.is_empty() => {}
             DeploymentState::Preparing => {}
             DeploymentState::Releasing
                 if status.canary.as_ref().is_some_and(|canary| canary.ready) =>
@@ -148,10 +159,7 @@ impl Watcher<'_> {
                 return self.verdict(&status).map(Look::Done);
             }
         }
-        // Only changes of services and tasks are announced, and the last steps of a deployment make none.
-        let mut progress = status.services.iter().filter_map(|service| service.progress.as_ref());
-        let is_busy = !self.detach && progress.any(|progress| progress.phase == Phase::Converging);
-        Ok(if is_busy { Look::Pending } else { Look::Soon })
+        Ok(Look::Pending)
     }
 
     fn lost(&mut self, why: &str) -> CliError {
@@ -169,11 +177,22 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    async fn show(&mut self, status: &StackStatus) -> Result<()> {
+    async fn show(
+        &mut self,
+        status: &StackStatus,
+        notes: &BTreeMap<String, ServiceNotes>,
+    ) -> Result<()> {
         let released =
             |status: &&ServiceStatus| !matches!(status.stage, Stage::Waiting | Stage::Skipped);
         for service in status.services.iter().filter(released) {
-            self.show_service(service).await?;
+            self.show_service(service, notes.get(&service.name)).await?;
+        }
+        // A deployment that goes back needs no copy of what it has taken away.
+        self.copies.retain(|name, _| {
+            status.services.iter().any(|service| service.name == *name && is_in_force(service))
+        });
+        for service in &status.services {
+            self.follow_copy(&service.name, notes.get(&service.name)).await;
         }
         for object in status.pruned.iter().skip(self.pruned) {
             self.board.clear();
@@ -191,7 +210,12 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    async fn show_service(&mut self, service: &ServiceStatus) -> Result<()> {
+    /// Without `notes`, this asks the daemon for what they would say.
+    async fn show_service(
+        &mut self,
+        service: &ServiceStatus,
+        notes: Option<&ServiceNotes>,
+    ) -> Result<()> {
         let name = &service.name;
         let id = service.id.as_deref().unwrap_or_default();
         let is_changed = !self.unchanged.contains(name);
@@ -206,30 +230,50 @@ impl Watcher<'_> {
             return Ok(());
         }
         if let Some(progress) = service.progress.as_ref().filter(|_| !self.quiet) {
-            let news = reasons.news(self.client, id, progress).await;
+            let news = match notes {
+                Some(notes) => {
+                    reasons.news_of(self.client, progress, notes.explanation.clone()).await
+                }
+                None => reasons.news(self.client, id, progress).await,
+            };
             if !news.is_empty() {
                 self.board.clear();
                 eprint!("{news}");
             }
         }
-        if service.stage != Stage::Released {
-            // The status has no progress of a service that has converged. This only feeds warnings.
-            let progress = self.client.v1(&PROGRESS, &[id]).send().await.unwrap_or_default();
-            for warning in &progress.warnings {
-                self.board.clear();
-                warn(harmless(warning));
-            }
+        for warning in notes.iter().flat_map(|notes| &notes.warnings) {
+            self.board.clear();
+            warn(harmless(warning));
         }
-        let has_gone_back = outcome::runs(service) == Some(RunningVersion::Previous);
-        if service.stage == Stage::Converged && !has_gone_back {
-            let is_silent = self.quiet || self.board.is_live || !is_changed;
-            spread::await_second_copy(self.client, name, is_silent).await;
-            if !is_silent {
-                eprintln!("verify: Service {name} converged");
-            }
+        if is_in_force(service) {
+            self.copies.insert(name.clone(), CopyWait::new(self.is_silent_about(name)));
         }
         Ok(())
     }
+
+    /// Calls a service converged once the wait for its second copy is over.
+    async fn follow_copy(&mut self, name: &str, notes: Option<&ServiceNotes>) {
+        let Some(wait) = self.copies.get_mut(name) else { return };
+        let copy = match notes.and_then(|notes| notes.second_copy.clone()) {
+            Some(copy) => copy,
+            None => spread::second_copy(self.client, name).await,
+        };
+        if wait.is_over(name, copy, || self.board.clear()) {
+            self.copies.remove(name);
+            if !self.is_silent_about(name) {
+                eprintln!("verify: Service {name} converged");
+            }
+        }
+    }
+
+    fn is_silent_about(&self, name: &str) -> bool {
+        self.quiet || self.board.is_live || self.unchanged.iter().any(|unchanged| unchanged == name)
+    }
+}
+
+/// Whether the service has converged, and not by going back.
+fn is_in_force(service: &ServiceStatus) -> bool {
+    service.stage == Stage::Converged && outcome::runs(service) != Some(RunningVersion::Previous)
 }
 
 /// Whether every service that is not released yet waits for another one.
