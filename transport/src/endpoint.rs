@@ -17,7 +17,7 @@ use crate::stream::RpcStream;
 use crate::tls;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
-use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn6, setsockopt, sockopt};
+use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
@@ -30,9 +30,9 @@ use shoal_model::NodeRole;
 use shoal_model::Opaque;
 use shoal_model::cluster::SLOWDOWN_MAX;
 use shoal_model::rpc::{Access, Method};
+use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -437,19 +437,22 @@ impl Endpoint {
 
 /// A socket at `[::]` serves IPv4 too, whatever the sysctl `net.ipv6.bindv6only` says.
 fn bind_socket(addr: SocketAddr) -> io::Result<UdpSocket> {
-    let SocketAddr::V6(addr) = addr else { return UdpSocket::bind(addr) };
-    let fd =
-        socket::socket(AddressFamily::Inet6, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
-    setsockopt(&fd, sockopt::Ipv6V6Only, &false)?;
-    socket::bind(fd.as_raw_fd(), &SockaddrIn6::from(addr))?;
-    Ok(fd.into())
+    if addr.is_ipv4() {
+        return UdpSocket::bind(addr);
+    }
+    let socket = Socket::new(Domain::IPV6, Type::DGRAM, None)?;
+    socket.set_only_v6(false)?;
+    socket.bind(&addr.into())?;
+    Ok(socket.into())
 }
 
 /// Beyond the system's limit with the privilege for that, else up to it.
 fn enlarge_receive_buffer(socket: &UdpSocket) -> io::Result<()> {
-    setsockopt(socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)
-        .or_else(|_| setsockopt(socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES))
-        .map_err(io::Error::from)
+    #[cfg(target_os = "linux")]
+    if setsockopt(socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES).is_ok() {
+        return Ok(());
+    }
+    Ok(setsockopt(socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES)?)
 }
 
 #[async_trait]

@@ -8,7 +8,6 @@
 //! it.
 #![forbid(unsafe_code)]
 
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -85,11 +84,7 @@ impl<'a> Staged<'a> {
     /// # Errors
     /// Any error from the file system.
     pub fn commit(mut self) -> io::Result<()> {
-        // ext4 and btrfs write a file out when it is renamed over another, but not when the two are exchanged.
-        let flags = RenameFlags::RENAME_EXCHANGE;
-        if self.durability == Durability::Volatile
-            && renameat2(AT_FDCWD, &self.temporary, AT_FDCWD, self.path, flags).is_ok()
-        {
+        if self.durability == Durability::Volatile && exchange(&self.temporary, self.path) {
             // Dropping `self` removes the old content.
             return Ok(());
         }
@@ -100,6 +95,19 @@ impl<'a> Staged<'a> {
             Durability::Cached | Durability::Volatile => Ok(()),
         }
     }
+}
+
+/// Whether the two files have changed places. ext4 and btrfs write a file out when it is renamed over another, but not
+/// when the two are exchanged.
+#[cfg(target_os = "linux")]
+fn exchange(one: &Path, other: &Path) -> bool {
+    use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+    renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE).is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn exchange(_: &Path, _: &Path) -> bool {
+    false
 }
 
 impl Drop for Staged<'_> {

@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 
 mod decode;
+// Only a daemon moves directories in this way.
+#[cfg(target_os = "linux")]
 pub mod filesync;
 pub mod grpc;
 pub mod layout;

@@ -1,10 +1,13 @@
 //! Finds what an overlay's upper directory, or a whole tree, changes in the layers below it.
 
 use super::confined::is_whiteout;
-use super::root::{Root, path_of};
+use super::names::join;
+use super::names::path_of;
+use super::pack::Packer;
+use super::root::Root;
 use super::tarball::{Entry, Kind, Sink};
 use super::unpack::split_last;
-use super::walk::{Node, Packer, join};
+use super::walk::Node;
 use super::xattr::{OPAQUE_XATTR, get_xattr, portable};
 use std::collections::BTreeSet;
 use std::io;

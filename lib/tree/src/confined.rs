@@ -1,6 +1,7 @@
 //! The directory of a layer that is being unpacked. It remembers which directories the archive never listed.
 
-use super::root::{Root, path_of};
+use super::names::path_of;
+use super::root::Root;
 use super::xattr::{OPAQUE_XATTR, set_xattr};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag};

@@ -1,8 +1,6 @@
 //! How large files are read and written.
 
-use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd as _;
 
 /// Bytes read from a file at a time.
 pub const READ_BYTES: usize = 256 << 10;
@@ -15,7 +13,9 @@ pub fn is_disk_full(err: &io::Error) -> bool {
 }
 
 /// Lets the disk work on a file now, so that a later sync has less to wait for. That sync also reports any failure.
-pub fn start_write_back(file: &File) {
+#[cfg(target_os = "linux")]
+pub fn start_write_back(file: &std::fs::File) {
+    use std::os::fd::AsRawFd as _;
     // SAFETY: the descriptor is open, and the call takes no pointer.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }

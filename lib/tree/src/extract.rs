@@ -3,11 +3,13 @@
 //! Any name can turn into a link at any time. Directories are therefore resolved inside the root, the last component is
 //! never followed, and metadata is set by descriptor.
 
+use super::names::{normal, path_of};
+use super::pack::Packer;
 use super::read::malformed;
-use super::root::{Root, normal, path_of};
+use super::root::Root;
 use super::tarball::{Entry, Kind};
 use super::unpack::{UnpackError, timespec, write_file};
-use super::walk::{Node, Packer};
+use super::walk::Node;
 use super::xattr::set_portable;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, openat};
@@ -175,7 +177,7 @@ fn copy_as(from: &Node, root: &Root, name: &[u8]) -> io::Result<()> {
     let mut extractor = Extractor::new(root, Path::new("/"), Clash::Refuse);
     let mut sink = |entry, data: &mut dyn BufRead| extractor.put(entry, data);
     let mut packer = Packer::new(&mut sink);
-    from.walk(&mut |path, node| packer.add(&super::walk::join(name, path), node).map(|()| true))?;
+    from.walk(&mut |path, node| packer.add(&super::names::join(name, path), node).map(|()| true))?;
     extractor.finish()
 }
 

@@ -26,8 +26,11 @@ impl<R: BufRead> Filter<R> {
         command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         // The environment is cleared, because every process of the program's user could read it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        #[cfg(target_os = "linux")]
         // SAFETY: the closure only makes a system call.
-        unsafe { command.pre_exec(|| Ok(nix::sys::prctl::set_no_new_privs()?)) };
+        unsafe {
+            command.pre_exec(|| Ok(nix::sys::prctl::set_no_new_privs()?))
+        };
         // An archive may ask for gigabytes. `xz -9` needs 65 MiB.
         command.env("XZ_OPT", "--memlimit-decompress=512MiB");
         if nix::unistd::geteuid().is_root() {

@@ -4,39 +4,64 @@
 //! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`], [`Extractor`]). [`mirror`]
 //! makes one tree equal to another that is still in use, on this machine or over a stream. Everything here blocks.
 //!
+//! Only Linux has [`Root`] and all that writes trees. The client, which also runs on macOS, reads the user's files through
+//! [`local`], on both systems.
+//!
 //! # Invariants
 //!
 //! Every tree and every archive is treated as hostile.
 //!
-//! * The kernel resolves each path inside its [`Root`] (`openat2`), and only regular files and directories are ever
+//! * On a server, the kernel resolves each path inside its [`Root`] (`openat2`), and only regular files and directories are ever
 //!   opened.
 //! * Every count has a bound. Within those bounds, an archive is read as Go's `archive/tar` reads it.
 
 pub mod budget;
-mod compare;
 pub mod compression;
-mod confined;
 pub mod disk;
-mod extract;
 mod filter;
-pub mod mirror;
+pub mod local;
+mod names;
+mod pack;
 mod pattern;
 mod read;
-mod remove;
-mod root;
 mod tarball;
-pub mod unpack;
-mod walk;
-pub mod whiteouts;
 mod write;
+
+#[cfg(target_os = "linux")]
+mod compare;
+#[cfg(target_os = "linux")]
+mod confined;
+#[cfg(target_os = "linux")]
+mod extract;
+#[cfg(target_os = "linux")]
+mod holes;
+#[cfg(target_os = "linux")]
+pub mod mirror;
+#[cfg(target_os = "linux")]
+mod remove;
+#[cfg(target_os = "linux")]
+mod root;
+#[cfg(target_os = "linux")]
+pub mod unpack;
+#[cfg(target_os = "linux")]
+mod walk;
+#[cfg(target_os = "linux")]
+pub mod whiteouts;
+#[cfg(target_os = "linux")]
 mod xattr;
 
-pub use compare::{Change, Comparison};
-pub use extract::{Clash, Extractor, copy_attributes, copy_into, copy_tree};
+pub use names::{join, normal, path_of};
+pub use pack::{Packer, PathBudget, TreeNode};
 pub use pattern::{Glob, IgnoreRules};
 pub use read::{check_compressed, is_archive, read_archive};
-pub use remove::remove_tree;
-pub use root::{Root, normal, path_of};
 pub use tarball::{Entry, Kind, Sink, TarError, TarReader};
-pub use walk::{Node, Packer, PathBudget, join};
 pub use write::{TarWriter, tar_stream};
+
+#[cfg(target_os = "linux")]
+pub use {
+    compare::{Change, Comparison},
+    extract::{Clash, Extractor, copy_attributes, copy_into, copy_tree},
+    remove::remove_tree,
+    root::Root,
+    walk::Node,
+};

@@ -1,8 +1,8 @@
 //! Wildcards, and the rules of `.dockerignore`. Matching never backtracks: it takes at most the length of the
 //! pattern times that of the text, and draws on a [`Budget`] for that.
 
-use super::root::{normal, path_of};
-use super::walk::Node;
+use super::names::{normal, path_of};
+use super::pack::TreeNode;
 use crate::budget::{Budget, BudgetError, ENTRY_BYTES, Meter};
 use std::io;
 use std::ops::Range;
@@ -190,7 +190,7 @@ struct Rule {
     exception: Option<String>,
 }
 
-type Visit<'a> = dyn FnMut(&[u8], &Node) -> io::Result<()> + 'a;
+type Visit<'a, N> = dyn FnMut(&[u8], &N) -> io::Result<()> + 'a;
 
 impl IgnoreRules {
     /// Reads one pattern per line. The rules get a budget of their own.
@@ -260,12 +260,12 @@ impl IgnoreRules {
     }
 
     /// Visits `top`, what is not excluded below it, and the directories on the way there.
-    pub fn walk(&self, top: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
-        let mut excluded_above: Vec<(Vec<u8>, Node)> = Vec::new();
+    pub fn walk<N: TreeNode>(&self, top: &N, visit: &mut Visit<'_, N>) -> io::Result<()> {
+        let mut excluded_above: Vec<(Vec<u8>, N)> = Vec::new();
         top.walk(&mut |path, node| {
             excluded_above.retain(|(dir, _)| path_of(path).starts_with(path_of(dir)));
             if self.excludes(path)? {
-                excluded_above.push((path.to_vec(), Node::new(node.fd.try_clone()?)?));
+                excluded_above.push((path.to_vec(), node.try_clone()?));
                 return Ok(self.may_include_below(path));
             }
             excluded_above.drain(..).try_for_each(|(path, dir)| visit(&path, &dir))?;

@@ -2,10 +2,16 @@
 
 use super::compression::{Compression, decompressed, magic, reaches_end, read_rest};
 use super::tarball::{Sink, TarReader};
-use super::unpack::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::disk::READ_BYTES;
 use shoal_model::error::chain;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
+
+/// Maximum number of entries of one layer.
+pub const LAYER_ENTRIES_MAX: u64 = 4_000_000;
+/// Maximum bytes of one file in a layer, without its holes: 128 GiB.
+pub const LAYER_FILE_BYTES_MAX: u64 = 128 << 30;
+/// Maximum bytes of one layer's tar: 512 GiB.
+pub const LAYER_BYTES_MAX: u64 = 512 << 30;
 
 /// Passes each entry to `sink`. A bad archive is reported as [`io::ErrorKind::InvalidData`].
 ///

@@ -1,5 +1,6 @@
 //! A directory that no path leaves: `..`, absolute names and symbolic links all end inside it.
 
+use super::names::normal;
 use super::walk::Node;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2, readlinkat};
@@ -7,8 +8,7 @@ use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
 use std::ffi::OsStr;
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// Most missing components and dangling links in a path that is created.
 const CREATE_STEPS_MAX: u32 = 512;
@@ -133,22 +133,4 @@ impl Root {
             Err(errno) => Err(errno.into()),
         }
     }
-}
-
-/// Absolute, without `.` and `..`.
-pub fn normal(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::from("/");
-    for part in path.components() {
-        match part {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => drop(clean.pop()),
-            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-        }
-    }
-    clean
-}
-
-/// The name of an entry as a path.
-pub fn path_of(name: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(name))
 }

@@ -3,6 +3,8 @@
 //! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
 //! character devices 0/0, opaque directories get overlayfs' mark.
 
+pub use super::read::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
+
 use crate::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
 use crate::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use crate::tarball::{Entry, Kind, TarError, TarReader};
@@ -19,12 +21,6 @@ use std::io::{self, BufRead, Seek, SeekFrom, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-/// Maximum number of entries of one layer.
-pub const LAYER_ENTRIES_MAX: u64 = 4_000_000;
-/// Maximum bytes of one file in a layer, without its holes: 128 GiB.
-pub const LAYER_FILE_BYTES_MAX: u64 = 128 << 30;
-/// Maximum bytes of one layer's tar: 512 GiB.
-pub const LAYER_BYTES_MAX: u64 = 512 << 30;
 /// Maximum number of hard links from one layer into those below.
 const LOWER_LINKS_MAX: usize = 4096;
 /// Smaller files wait for the layer's sync, which writes many of them in one request.

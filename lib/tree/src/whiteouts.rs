@@ -4,7 +4,8 @@
 //! listed but cannot be opened, so `ls`, `tar` and `rm -r` fail there.
 
 use super::confined::{is_whiteout, stat};
-use super::root::{Root, path_of};
+use super::names::path_of;
+use super::root::Root;
 use super::unpack::{UnpackError, split_last};
 use super::xattr::{OPAQUE_XATTR, get_xattr};
 use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat2};

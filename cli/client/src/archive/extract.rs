@@ -7,9 +7,9 @@
 use crate::error::{CliError, Result};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
-use nix::sys::stat::{Mode, fchmod, futimens, mkdirat};
+use nix::sys::stat::{Mode, fchmod, fstatat, futimens, mkdirat};
 use nix::sys::time::TimeSpec;
-use nix::unistd::{UnlinkatFlags, fchownat, linkat, mkfifoat, symlinkat, unlinkat};
+use nix::unistd::{UnlinkatFlags, fchownat, linkat, symlinkat, unlinkat};
 use shoal_tree::{Entry, Kind, path_of, read_archive};
 use std::collections::HashSet;
 use std::fs::File;
@@ -19,6 +19,12 @@ use std::path::{Component, Path, PathBuf};
 
 /// Memory for the entries that are remembered until the end: enough for some millions of files.
 const REMEMBERED_BYTES_MAX: usize = 1 << 30;
+
+/// Opens a directory that the user may not be allowed to list.
+#[cfg(target_os = "linux")]
+const SEARCH_ONLY: OFlag = OFlag::O_PATH;
+#[cfg(not(target_os = "linux"))]
+const SEARCH_ONLY: OFlag = OFlag::O_RDONLY;
 
 /// Where an archive goes.
 pub(crate) struct Extraction {
@@ -35,6 +41,7 @@ pub(crate) struct Extraction {
 impl Extraction {
     pub(crate) fn run(&self, input: &mut dyn BufRead) -> Result<()> {
         let mut files = HashSet::new();
+        let mut made = MadeFiles::default();
         let mut dirs = Vec::new();
         let mut remembered = 0;
         let read = read_archive(input, &mut |mut entry, data| {
@@ -55,9 +62,21 @@ impl Extraction {
                 Kind::CharDevice | Kind::BlockDevice => {
                     eprintln!("WARNING: skipped the device {path:?}")
                 }
+                // macOS can't make a pipe in an open directory, and a path might lead through a link.
+                Kind::Fifo if cfg!(not(target_os = "linux")) => {
+                    eprintln!("WARNING: skipped the pipe {path:?}")
+                }
                 Kind::File | Kind::HardLink | Kind::Symlink | Kind::Fifo => {
-                    self.replace(&path, |dir, name| self.make(dir, name, &entry, data, &files))
+                    let (dir, name) = self.parent_and_name(&path).map_err(failed)?;
+                    if !files.contains(&path) && made.has(&dir, name) {
+                        eprintln!(
+                            "WARNING: {path:?} replaces another file of the archive, since this disk \
+                             does not tell their names apart"
+                        );
+                    }
+                    replace(&dir, name, |partial| self.make(&dir, partial, &entry, data, &files))
                         .map_err(failed)?;
+                    made.add(&dir, name);
                     files.insert(path);
                 }
             }
@@ -87,7 +106,7 @@ impl Extraction {
     /// Opens a directory below `dir` step by step, and makes what is missing.
     fn open_dir(&self, path: &Path) -> io::Result<OwnedFd> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        let mut dir = nix::fcntl::open(&self.dir, flags | OFlag::O_PATH, Mode::empty())?;
+        let mut dir = nix::fcntl::open(&self.dir, flags | SEARCH_ONLY, Mode::empty())?;
         for name in path {
             match mkdirat(&dir, name, Mode::S_IRWXU) {
                 Ok(()) | Err(Errno::EEXIST) => {}
@@ -103,21 +122,6 @@ impl Extraction {
         Ok((self.open_dir(parent)?, name.as_ref()))
     }
 
-    /// Makes the entry under another name first, so that a broken transfer leaves the old file whole.
-    fn replace(
-        &self,
-        path: &Path,
-        make: impl FnOnce(&OwnedFd, &str) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let (dir, name) = self.parent_and_name(path)?;
-        let partial = format!(".shoal-partial-{}", std::process::id());
-        let made = make(&dir, &partial);
-        made.and_then(|()| Ok(renameat(&dir, partial.as_str(), &dir, name)?)).inspect_err(|_| {
-            // The first error is the one to report.
-            unlinkat(&dir, partial.as_str(), UnlinkatFlags::NoRemoveDir).unwrap_or_default();
-        })
-    }
-
     fn make(
         &self,
         dir: &OwnedFd,
@@ -128,7 +132,8 @@ impl Extraction {
     ) -> io::Result<()> {
         match entry.kind {
             Kind::Symlink => symlinkat(path_of(&entry.link), dir, name)?,
-            Kind::Fifo => mkfifoat(dir, name, Mode::from_bits_truncate(entry.mode & 0o777))?,
+            #[cfg(target_os = "linux")]
+            Kind::Fifo => nix::unistd::mkfifoat(dir, name, mode(entry.mode & 0o777))?,
             Kind::HardLink => {
                 let target = files.get(&self.place(path_of(&entry.link))?).ok_or(Errno::ENOENT)?;
                 let (from, first) = self.parent_and_name(target)?;
@@ -154,10 +159,47 @@ impl Extraction {
             std::os::unix::fs::fchown(file, Some(entry.uid), Some(entry.gid))?;
         }
         let kept = if self.owners { 0o7777 } else { 0o1777 };
-        fchmod(file, Mode::from_bits_truncate(entry.mode & kept))?;
+        fchmod(file, mode(entry.mode & kept))?;
         let time = TimeSpec::new(entry.mtime.0, entry.mtime.1.into());
         Ok(futimens(file, &time, &time)?)
     }
+}
+
+/// Makes the entry under another name first, so that a broken transfer leaves the old file whole.
+fn replace(
+    dir: &OwnedFd,
+    name: &Path,
+    make: impl FnOnce(&str) -> io::Result<()>,
+) -> io::Result<()> {
+    let partial = format!(".shoal-partial-{}", std::process::id());
+    let made = make(&partial);
+    made.and_then(|()| Ok(renameat(dir, partial.as_str(), dir, name)?)).inspect_err(|_| {
+        // The first error is the one to report.
+        unlinkat(dir, partial.as_str(), UnlinkatFlags::NoRemoveDir).unwrap_or_default();
+    })
+}
+
+/// The inodes of the files that were unpacked. On a Mac, `Makefile` and `makefile` are usually one file.
+#[derive(Default)]
+struct MadeFiles(HashSet<(libc::dev_t, libc::ino_t)>);
+
+impl MadeFiles {
+    fn add(&mut self, dir: &OwnedFd, name: &Path) {
+        self.0.extend(inode(dir, name));
+    }
+
+    fn has(&self, dir: &OwnedFd, name: &Path) -> bool {
+        inode(dir, name).is_some_and(|found| self.0.contains(&found))
+    }
+}
+
+fn inode(dir: &OwnedFd, name: &Path) -> Option<(libc::dev_t, libc::ino_t)> {
+    let stat = fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
+    Some((stat.st_dev, stat.st_ino))
+}
+
+fn mode(bits: u32) -> Mode {
+    Mode::from_bits_truncate(bits as libc::mode_t)
 }
 
 fn fill(file: &mut File, entry: &Entry, data: &mut dyn BufRead) -> io::Result<()> {
@@ -224,9 +266,23 @@ mod tests {
     }
 
     #[test]
+    fn a_second_name_of_an_unpacked_file_is_noticed() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = OwnedFd::from(std::fs::File::open(dir.path()).unwrap());
+        let mut made = MadeFiles::default();
+        for name in ["older", "first"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        made.add(&open, Path::new("first"));
+        std::fs::hard_link(dir.path().join("first"), dir.path().join("second")).unwrap();
+        let known = ["second", "older", "missing"].map(|name| made.has(&open, Path::new(name)));
+        assert_eq!(known, [true, false, false]);
+    }
+
+    #[test]
     fn links_are_replaced_and_privileges_dropped() {
         let through_link = [(Symlink, "a/x", "../victim"), (File, "a/x", "")];
-        assert_eq!(extract(&through_link).unwrap(), Some(libc::S_IFREG | 0o777));
+        assert_eq!(extract(&through_link).unwrap(), Some(0o100_777));
         assert_eq!(extract(&[(CharDevice, "a/x", "")]).unwrap(), None);
     }
 }

@@ -3,7 +3,10 @@
 use crate::client::Chunks;
 use crate::error::{CliError, Result};
 use futures_util::{StreamExt, stream};
-use shoal_tree::{Entry, IgnoreRules, Kind, Packer, Root, Sink, join, path_of, tar_stream};
+use shoal_tree::local::{Node, Root};
+use shoal_tree::{
+    Entry, IgnoreRules, Kind, Packer, Sink, TreeNode as _, join, path_of, tar_stream,
+};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -20,12 +23,7 @@ pub(crate) fn pieces(reader: Box<dyn AsyncRead + Send + Unpin>) -> Chunks {
 /// An archive in which `source` is called `name`. Links are not followed.
 pub(crate) fn pack(source: PathBuf, name: PathBuf) -> Chunks {
     chunks(move |sink| {
-        let top = if source.symlink_metadata()?.is_dir() {
-            Root::open(&source)?.top()?
-        } else {
-            let dir = Root::open(&Path::new(".").join(&source).with_file_name(""))?;
-            dir.node(source.file_name().unwrap_or_default().as_ref())?
-        };
+        let top = Node::at(&source)?;
         let mut packer = Packer::new(sink);
         top.walk(&mut |path, node| {
             let name = join(name.as_os_str().as_bytes(), path);

@@ -11,25 +11,50 @@ const START_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Does nothing without a desktop, and for root, as whom no browser should run. The link was printed anyway.
 pub(super) async fn open(link: &str) {
-    let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|it| variable(it).is_some());
-    if !has_desktop || nix::unistd::geteuid().is_root() {
+    let Some(opener) = opener(std::env::consts::OS, |name| variable(name).is_some()) else {
+        return;
+    };
+    if nix::unistd::geteuid().is_root() {
         return;
     }
-    match start(link) {
+    match start(opener, link) {
         Ok(_file) => tokio::time::sleep(START_TIME_MAX).await,
-        Err(err) => eprintln!("WARNING: failed to start a browser with `xdg-open`: {err}"),
+        Err(err) => eprintln!("WARNING: failed to start a browser with `{opener}`: {err}"),
+    }
+}
+
+/// The program that opens a file on the user's desktop, if there is one. `is_set` looks at a variable.
+fn opener(system: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
+    match system {
+        // Whoever is logged in over ssh does not see the Mac's screen.
+        "macos" => (!is_set("SSH_CONNECTION")).then_some("open"),
+        _ => (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")).then_some("xdg-open"),
     }
 }
 
 /// Every user can read a command line, and could use the code first. So the browser gets a private file that leads on.
-fn start(link: &str) -> io::Result<NamedTempFile> {
+fn start(opener: &str, link: &str) -> io::Result<NamedTempFile> {
     // A browser from a snap has a `/tmp` of its own, and can't read hidden files.
     let dir = std::env::home_dir().unwrap_or_else(std::env::temp_dir);
     let mut file = tempfile::Builder::new().prefix("shoal-ui-").suffix(".html").tempfile_in(dir)?;
     write!(file, r#"<!doctype html><meta http-equiv="refresh" content="0;url={link}">"#)?;
-    let mut opener = tokio::process::Command::new("xdg-open");
+    let mut opener = tokio::process::Command::new(opener);
     opener.arg(file.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     // Ctrl-C must not end the browser too.
     opener.process_group(0).spawn()?;
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::opener;
+
+    #[test]
+    fn a_browser_starts_only_where_the_user_sees_it() {
+        let with = |system, variable: &str| opener(system, |name| name == variable);
+        assert_eq!(with("macos", ""), Some("open"));
+        assert_eq!(with("macos", "SSH_CONNECTION"), None);
+        assert_eq!(with("linux", "WAYLAND_DISPLAY"), Some("xdg-open"));
+        assert_eq!(with("linux", ""), None);
+    }
 }

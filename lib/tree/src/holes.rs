@@ -1,0 +1,53 @@
+//! Finds the holes of sparse files.
+
+use nix::errno::Errno;
+use nix::sys::stat::FileStat;
+use nix::unistd::{Whence, lseek};
+use std::fs::File;
+use std::io;
+
+/// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows sparse entries.
+const HOLE_BYTES_MIN: i64 = 64 << 20;
+/// Pieces of a sparse file that are packed. The last one takes in all further holes.
+const PIECES_MAX: usize = 65_536;
+
+/// The parts of a file that are packed, or `None` for all of it.
+pub(crate) fn sparse(file: &File, stat: &FileStat) -> io::Result<Option<Vec<(u64, u64)>>> {
+    let has_holes = stat.st_size - stat.st_blocks * 512 >= HOLE_BYTES_MIN;
+    has_holes.then(|| pieces(file, stat.st_size)).transpose()
+}
+
+/// Offset and length of each part of a file that is not a hole.
+fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
+    let mut pieces = Vec::new();
+    let mut end = 0;
+    while end < size {
+        let start = match lseek(file, end, Whence::SeekData) {
+            Err(Errno::ENXIO) => break,
+            start => start?.min(size - 1),
+        };
+        // The writer adds one piece to mark the end.
+        let is_last = pieces.len() + 2 == PIECES_MAX;
+        end = if is_last {
+            check_filling(file, size - start)?;
+            size
+        } else {
+            lseek(file, start, Whence::SeekHole)?.clamp(start + 1, size)
+        };
+        pieces.push((start.cast_unsigned(), (end - start).cast_unsigned()));
+    }
+    Ok(pieces)
+}
+
+/// When a file has more pieces than an archive can list, its remaining holes are written as zeros. That must not turn a
+/// small file into terabytes.
+fn check_filling(file: &File, bytes: i64) -> io::Result<()> {
+    const GROWTH_MAX: i64 = 64;
+    let on_disk = nix::sys::stat::fstat(file)?.st_blocks.saturating_mul(512);
+    if bytes > on_disk.saturating_mul(GROWTH_MAX) {
+        return Err(io::Error::other(format!(
+            "a sparse file has more than {PIECES_MAX} pieces, and {bytes} bytes after them"
+        )));
+    }
+    Ok(())
+}
