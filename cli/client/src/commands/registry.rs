@@ -3,13 +3,14 @@
 use crate::args::image::{LoginArgs, LogoutArgs};
 use crate::client::{AuthConfig, Client};
 use crate::commands::print;
-use crate::connection::config::ConfigFile;
+use crate::connection::config::{self, ConfigFile};
 use crate::error::{CliError, Result};
 use crate::json::text;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use shoal_model::reference::{Reference, registry_of_server};
+use std::ffi::OsStr;
 use std::io::{IsTerminal, Read, Write};
 use std::process::{Command, Stdio};
 
@@ -19,6 +20,7 @@ const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 const HELPER_KNOWS_NOTHING: &str = "credentials not found";
 /// The user name with which a helper returns an identity token.
 const HELPER_TOKEN_USER: &str = "<token>";
+const KEYCHAIN_HELPER: &str = "osxkeychain";
 
 impl ConfigFile {
     fn auths(&mut self) -> Result<&mut Map<String, Value>> {
@@ -32,6 +34,21 @@ impl ConfigFile {
     fn helper(&self, server: &str) -> Option<&str> {
         let own = self.content.get("credHelpers").and_then(|all| all.get(server));
         own.or_else(|| self.content.get("credsStore"))?.as_str().filter(|name| !name.is_empty())
+    }
+
+    /// Chooses the keychain of macOS if its helper is in `path`, as Docker's client does. Settings that already say
+    /// where credentials are stay as they are, since the keychain would hide those.
+    fn prefer_keychain(&mut self, path: &OsStr) {
+        let is_used = |key: &str| {
+            self.content.get(key).is_some_and(|value| *value != json!({}) && *value != json!(""))
+        };
+        let program = format!("docker-credential-{KEYCHAIN_HELPER}");
+        if !["auths", "credsStore", "credHelpers"].into_iter().any(is_used)
+            && std::env::split_paths(path)
+                .any(|dir| dir.is_absolute() && dir.join(&program).is_file())
+        {
+            self.content.insert("credsStore".to_owned(), KEYCHAIN_HELPER.into());
+        }
     }
 
     fn find(&self, server: &str) -> Result<Option<AuthConfig>> {
@@ -89,7 +106,15 @@ fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .map_err(failed())?;
+        .map_err(|err| match err.kind() {
+            // Docker Desktop leaves its setting behind when it is removed.
+            std::io::ErrorKind::NotFound => CliError::Refused(format!(
+                "`{program}` keeps your credentials for registries, but is not on the PATH: install \
+                 it, or remove `{name}` from `credsStore` and `credHelpers` in `{}`",
+                config::dir().join("config.json").display()
+            )),
+            _ => failed()(err),
+        })?;
     // A helper may answer without reading.
     let written = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
     if let Some(Err(err)) = written
@@ -218,6 +243,7 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<()> {
         ..AuthConfig::default()
     };
     client.post(&["auth"]).body(&body).send().await?;
+    file.prefer_keychain(&std::env::var_os("PATH").unwrap_or_default());
     let entry = if let Some(helper) = file.helper(&server) {
         let secret = json!({ "ServerURL": server, "Username": username, "Secret": password });
         run_helper(helper, "store", &secret.to_string())?;
@@ -241,4 +267,31 @@ pub(crate) fn logout(args: LogoutArgs) -> Result<()> {
     }
     file.save()?;
     print(&format!("Removing login credentials for {server}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keychain_is_chosen_only_if_it_is_there_and_hides_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let helper = |settings: &str| {
+            let content = serde_json::from_str(settings).unwrap();
+            let mut file = ConfigFile { path: dir.path().join("config.json"), content };
+            file.prefer_keychain(dir.path().as_os_str());
+            file.helper(DOCKER_HUB).map(str::to_owned)
+        };
+        assert_eq!(helper("{}"), None);
+        std::fs::write(dir.path().join("docker-credential-osxkeychain"), "").unwrap();
+        assert_eq!(helper(r#"{"auths": {}}"#).as_deref(), Some("osxkeychain"));
+        assert_eq!(helper(r#"{"credsStore": "desktop"}"#).as_deref(), Some("desktop"));
+        assert_eq!(helper(r#"{"auths": {"example.org": {"auth": "YTpi"}}}"#), None);
+    }
+
+    #[test]
+    fn a_missing_helper_is_named_with_the_way_out() {
+        let said = run_helper("not-installed", "get", DOCKER_HUB).unwrap_err().to_string();
+        assert!(said.contains("remove `not-installed` from `credsStore`"), "{said}");
+    }
 }
