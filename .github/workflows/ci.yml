@@ -14,6 +14,22 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  # A Mac runs no daemon, so this job has the client's own tests. The job `test` runs the same code against clusters.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo clippy --locked --package shoal-portable -- -D warnings
+      - run: cargo test --locked --lib --package shoal-client --package shoal-tree --package shoal-atomic-file
+      - name: The client starts, and reads a Compose file
+        run: |
+          echo 'services: {web: {image: nginx}}' >"$RUNNER_TEMP/compose.yaml"
+          cargo run --locked --package shoal-portable -- stack config --compose-file "$RUNNER_TEMP/compose.yaml"
+
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

@@ -67,6 +67,7 @@ mod outages;
 mod own_api;
 mod parameters;
 mod placement;
+mod portable;
 mod power_cuts;
 mod probes;
 mod proxy_process;

@@ -3,6 +3,7 @@
 mod build_times;
 mod clients;
 mod commands;
+mod cross;
 mod deny;
 mod fuzz;
 mod machine;
@@ -46,6 +47,8 @@ usage: cargo xtask COMMAND
   fast [FILTER…]   the tests that need neither root nor packages
   check            format, lints, documentation, the book, unused dependencies, shell scripts, the dashboard's types, lints
                    and unit tests, the workflows for GitHub (installs its tools)
+  cross [TARGET…]  lint and link the client for macOS and all of Shoal for ARM, or only for these targets of Rust; runs
+                   nothing (installs the compilers)
   web              build the dashboard into web/dist, for the next build of `shoal` to embed (needs Node.js and npm)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
@@ -187,6 +190,7 @@ fn main() -> ExitCode {
         ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),
         ["check"] => check(),
+        ["cross", triples @ ..] => cross::cross(triples),
         ["web"] => web::build(),
         ["book"] => book(),
         ["deny"] => deny::deny(),

@@ -1,0 +1,58 @@
+//! The client alone, which is the `shoal` of a Mac, against a real daemon.
+
+use crate::harness::{CHECKS, TestCluster, portable_program, with_cluster};
+use std::process::{Command, Output};
+
+/// Runs the client as a new user would, without a context.
+fn alone(line: &str) -> Output {
+    let home = tempfile::tempdir().unwrap();
+    let mut command = Command::new(portable_program());
+    command.env_clear().env("HOME", home.path()).args(line.split(' ')).output().unwrap()
+}
+
+#[test]
+fn a_command_of_a_server_says_where_it_belongs() {
+    for line in
+        ["install", "uninstall --purge", "daemon --debug", "playground demo", "doctor --machine"]
+    {
+        let output = alone(line);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{line}: {said}");
+        assert!(said.contains("works on a Linux server"), "{line}: {said}");
+    }
+    assert!(alone("completion zsh").status.success());
+}
+
+/// Runs a script whose `shoal` is the client alone. It finds nothing in `/proc`, as on a Mac.
+async fn play(test: &TestCluster, script: &str) {
+    let program = portable_program();
+    let shoal = format!(
+        r#"shoal() {{ timeout 60 unshare --mount sh -c 'mount -t tmpfs none /proc && exec "$@"' sh '{}' --host "$DOCKER_HOST" "$@"; }}"#,
+        program.display()
+    );
+    test.docker_script(&format!("{CHECKS}{shoal}\n{script}")).await;
+}
+
+const BUILD_COPY_AND_DEPLOY: &str = r#"
+mkdir -p app/src app/private; cd app
+echo one >src/page; echo key >private/key; echo kept >private/kept; ln -s /etc/passwd src/link
+printf 'private\n!private/kept\n' >.dockerignore
+printf 'FROM busybox\nCOPY . /app\n' >Dockerfile
+shoal build --tag app .
+test "$(shoal run --rm app sh -c 'cat /app/src/page; readlink /app/src/link; ls /app/private' | xargs)" = 'one /etc/passwd kept'
+
+shoal run --detach --name box --stop-signal SIGKILL busybox sleep 1000
+shoal cp src box:/copy; shoal cp src/link box:/link; shoal cp src/. box:/content
+test "$(shoal exec box sh -c 'cat /copy/page /content/page; readlink /link' | xargs)" = 'one one /etc/passwd'
+shoal cp box:/copy ../back; diff --recursive --no-dereference src ../back
+shoal exec --tty box tty | grep /dev/pts
+
+echo 'services: {web: {build: ., command: [sleep, "1000"], stop_signal: SIGKILL}}' >compose.yaml
+shoal deploy
+shoal doctor | grep 'run `shoal doctor` there'
+"#;
+
+#[test]
+fn root_the_client_alone_builds_copies_and_deploys_without_proc() {
+    with_cluster(1, 0, async |test| play(test, BUILD_COPY_AND_DEPLOY).await);
+}
