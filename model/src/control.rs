@@ -7,6 +7,7 @@
 
 mod plan;
 mod progress;
+mod replacement;
 pub mod request;
 mod response;
 mod review;
@@ -18,6 +19,7 @@ pub use progress::{
     CanaryView, Deployed, MemberView, NeededBind, Phase, Running, ServiceProgress, StackChange,
     StackView, Standing, TaskFailure, VersionProgress,
 };
+pub use replacement::{HeldVolume, Pin, Replacement, Rescue};
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use review::{PlannedChange, Review};

@@ -130,6 +130,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /nodes/{name}/disk", "worker1", "", ""),
         ("post /nodes/{name}/prune", "worker1", "", "{}"),
         ("get /nodes/{name}/what-if", "worker1", "", ""),
+        ("get /nodes/{name}/replacement", "worker1", "", ""),
         ("get /nodes/{name}/held-volumes", "worker1", "", ""),
         ("post /volumes/{name}/policy/review", "data", "", "{}"),
         ("get /images/pin", "", "?name=busybox", ""),

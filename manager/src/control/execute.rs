@@ -103,6 +103,7 @@ impl Context {
             ControlRequest::PlanRebalance(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanDrain(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanNodeLoss(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::PlanReplacement(it) => it.handle(call).await?.into_frames(),
             ControlRequest::SteerService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetProgress(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStack(it) => it.handle(call).await?.into_frames(),

@@ -236,6 +236,7 @@ const fn is_guard(request: &ControlRequest) -> bool {
         ControlRequest::ReviewChange(_)
             | ControlRequest::ReviewService(_)
             | ControlRequest::ListHeldVolumes(_)
+            | ControlRequest::PlanReplacement(_)
     )
 }
 

@@ -3,8 +3,8 @@
 use super::handler::{Call, Handler};
 use crate::rules::{Failure, guards, validate};
 use shoal_model::Volume;
-use shoal_model::control::request::{ListHeldVolumes, ReviewChange};
-use shoal_model::control::{PlannedChange, Review};
+use shoal_model::control::request::{ListHeldVolumes, PlanReplacement, ReviewChange};
+use shoal_model::control::{PlannedChange, Replacement, Review};
 
 impl Handler for ReviewChange {
     async fn handle(self, call: Call<'_>) -> Result<Review, Failure> {
@@ -18,5 +18,13 @@ impl Handler for ReviewChange {
 impl Handler for ListHeldVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
         Ok(guards::nodes::held_volumes(call.state, self.0).cloned().collect())
+    }
+}
+
+impl Handler for PlanReplacement {
+    async fn handle(self, call: Call<'_>) -> Result<Replacement, Failure> {
+        let Self(id) = self;
+        let node = call.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+        Ok(guards::replacement::plan(call.state, node))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
+use super::replacement::Replacement;
 use super::response::Response;
 use super::review::{PlannedChange, Review};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
@@ -521,6 +522,8 @@ requests! {
     GetDnsRecords -> crate::dns_name::RecordsView;
     /// Has the leader replace the addresses or the alias of a name with the cluster's records.
     AdoptDnsName(crate::route::Host) -> ();
+    /// Says what data this node holds, and what becomes of it if another machine takes its place.
+    PlanReplacement(NodeId) -> Replacement;
 }
 
 impl ControlRequest {

@@ -2,6 +2,7 @@
 
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
+use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::alert::{Receiver, Silence};
@@ -83,6 +84,7 @@ pub enum ControlResponse {
     Entrance(Box<EntranceView>),
     LeaveProgress(LeaveProgress),
     DnsRecords(Box<RecordsView>),
+    Replacement(Box<Replacement>),
 }
 
 /// A value that answers a request.
@@ -210,6 +212,7 @@ response!(Review(Box<Review>));
 response!(Entrance(Box<EntranceView>));
 response!(LeaveProgress(LeaveProgress));
 response!(DnsRecords(Box<RecordsView>));
+response!(Replacement(Box<Replacement>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

@@ -133,6 +133,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::PlanRebalance(_)
             | Is::PlanDrain(_)
             | Is::PlanNodeLoss(_)
+            | Is::PlanReplacement(_)
     )
 }
 

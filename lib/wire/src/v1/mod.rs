@@ -24,6 +24,7 @@ pub mod one_off;
 pub mod placement;
 pub mod plan;
 pub mod progress;
+pub mod replacement;
 pub mod restore;
 pub mod review;
 pub mod route;

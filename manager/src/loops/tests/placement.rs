@@ -11,12 +11,14 @@ use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use proptest::prelude::*;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
-    ExplainService, PlanDrain, PlanNodeLoss, PlanRebalance, RebalanceServices, UpdateService,
+    ExplainService, PlanDrain, PlanNodeLoss, PlanRebalance, PlanReplacement, RebalanceServices,
+    UpdateService,
 };
-use shoal_model::control::{NodeLoss, Request, Response, ServicePlan};
+use shoal_model::control::{NodeLoss, Request, Rescue, Response, ServicePlan};
 use shoal_model::placement::{Affinity, AffinityKind, Rebalance};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
+use shoal_model::spec::{Mount, MountKind};
 use shoal_model::task::ContainerStatus;
 use shoal_model::{NodeState, RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus};
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
@@ -521,6 +523,52 @@ fn what_if_names_the_quorum_the_services_and_the_data() {
     assert!(!loss.keeps_quorum() && loss.volumes[0].failover_to.is_none());
     let stopped = "fits 0, db.1 Stop a>-, fits 2, web.3 Stop a>-, fits 0, lock.1 Stop c>-";
     assert_eq!(steps(&loss.services), stopped);
+}
+
+#[test]
+fn a_replacement_takes_the_newest_data_that_is_left() {
+    let mut world = world_after(
+        "node a\nbtrfs a\nsecret\nservice db 1 volume=data\nwait 2\nnode b\nbtrfs b\nnode c",
+    );
+    let mut rescue_after = |script: &str| {
+        play(&mut world, script);
+        let plan = ask(&world, &[], PlanReplacement(world.node("a"))).unwrap();
+        assert_eq!(plan.volumes[0].used_by, ["db.1"]);
+        assert_eq!(plan.refusal.is_some(), plan.volumes[0].rescue == Rescue::Stranded);
+        plan.volumes[0].rescue.clone()
+    };
+    assert_eq!(rescue_after("wait 1"), Rescue::Move);
+    assert_eq!(rescue_after("kill a\nwait 5"), Rescue::Stranded);
+    let backed_up = "heal a\nwait 3\nschedule data 86400\nbackup data\nwait 3\nkill a\nwait 5";
+    assert!(matches!(rescue_after(backed_up), Rescue::Restore { .. }));
+    let copied = rescue_after("heal a\nwait 3\ncopies data 1\nwait 8\nkill a\nwait 5");
+    assert!(matches!(&copied, Rescue::Failover { node, .. } if node == "b"), "{copied:?}");
+    assert!(matches!(rescue_after("kill b\nwait 5"), Rescue::Restore { .. }));
+}
+
+#[test]
+fn a_replacement_needs_force_where_a_service_would_start_without_its_data() {
+    let mut world = world_after(
+        "node a
+         service store global volume=blobs
+         service pinned 1 constraint=node.hostname==a",
+    );
+    let bind = |source: &str| Mount {
+        kind: MountKind::Bind { source: source.to_owned(), propagation: String::new() },
+        target: source.to_owned(),
+        read_only: false,
+        options: Default::default(),
+    };
+    world.change_service("pinned", |service| {
+        service.spec.task.container.mounts = vec![bind("/srv/files"), bind("/run/some.sock")];
+    });
+    play(&mut world, "wait 2");
+    let plan = ask(&world, &[], PlanReplacement(world.node("a"))).unwrap();
+    assert_eq!(plan.volumes[0].rescue, Rescue::PerNode);
+    assert_eq!(plan.pins[0].service, "pinned");
+    let refusal = plan.refusal.unwrap();
+    assert!(refusal.contains("`blobs` would start empty"), "{refusal}");
+    assert!(refusal.contains("`/srv/files`") && !refusal.contains("some.sock"), "{refusal}");
 }
 
 const EVENTS: [&str; 20] = [

@@ -4,6 +4,7 @@
 
 mod labels;
 pub(crate) mod nodes;
+pub(crate) mod replacement;
 pub(crate) mod services;
 mod spelling;
 mod stacks;

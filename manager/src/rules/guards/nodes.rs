@@ -86,7 +86,12 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
 }
 
 /// Refuses to lose a standby copy or earlier data of `volume` that is on the node `id`, and may be needed.
-fn spare_data(state: &State, volume: &Volume, id: NodeId, purge: bool) -> Option<String> {
+pub(super) fn spare_data(
+    state: &State,
+    volume: &Volume,
+    id: NodeId,
+    purge: bool,
+) -> Option<String> {
     let has_copy = volume.whole_copies().any(|(node_id, _)| node_id == id);
     let is_safe_elsewhere = !volume.status.awaits_data
         && volume.node_id != id

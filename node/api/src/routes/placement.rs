@@ -1,4 +1,4 @@
-//! Levelling services, and the plans for the drain and the death of a node.
+//! Levelling services, and the plans for the drain, the death and the replacement of a node.
 
 use super::rollouts::write_plan;
 use crate::caller::Permission::{ReadSensitive, Write};
@@ -9,10 +9,13 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use crate::time::rfc3339;
 use shoal_model::ServiceId;
-use shoal_model::control::request::{PlanDrain, PlanNodeLoss, PlanRebalance, RebalanceServices};
-use shoal_model::control::{LostVolume, ServicePlan};
+use shoal_model::control::request::{
+    PlanDrain, PlanNodeLoss, PlanRebalance, PlanReplacement, RebalanceServices,
+};
+use shoal_model::control::{HeldVolume, LostVolume, Pin, Rescue, ServicePlan};
 use shoal_wire::v1::placement::{self as wire, DrainRequest, RebalanceRequest};
 use shoal_wire::v1::plan::{self, Plan};
+use shoal_wire::v1::replacement;
 
 /// Maximum number of names in a request. Each costs a call to the leader.
 const NAMES_MAX: usize = 1_000;
@@ -23,6 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::PLAN_REBALANCE, ReadSensitive, plan_rebalance),
         v1(&wire::PLAN_DRAIN, ReadSensitive, plan_drain),
         v1(&wire::WHAT_IF, ReadSensitive, what_if),
+        v1(&replacement::REPLACEMENT, ReadSensitive, plan_replacement),
     ]
 }
 
@@ -70,6 +74,48 @@ async fn what_if(api: Api, call: V1) -> ApiResult<wire::NodeLoss> {
         services: write_plans(loss.services),
         volumes: loss.volumes.into_iter().map(volume).collect(),
     })
+}
+
+async fn plan_replacement(api: Api, call: V1) -> ApiResult<replacement::Replacement> {
+    let node = cluster::node(&api, &call.name).await?.node;
+    let plan = ask(&api, PlanReplacement(node.id)).await?;
+    let write_pin =
+        |pin: Pin| replacement::Pin { service: pin.service, constraint: pin.constraint };
+    Ok(replacement::Replacement {
+        node: node.display_name(),
+        lost: plan.is_lost,
+        volumes: plan.volumes.into_iter().map(write_held).collect(),
+        pins: plan.pins.into_iter().map(write_pin).collect(),
+        notes: plan.notes,
+        refusal: plan.refusal,
+    })
+}
+
+fn write_held(volume: HeldVolume) -> replacement::HeldVolume {
+    let mut written = replacement::HeldVolume {
+        id: volume.id.to_string(),
+        name: volume.name,
+        used_by: volume.used_by,
+        size_bytes: volume.size_bytes,
+        ..replacement::HeldVolume::default()
+    };
+    written.rescue = match volume.rescue {
+        Rescue::Move => replacement::Rescue::Move,
+        Rescue::Failover { node_id, node, as_of } => {
+            written.copy_node_id = Some(node_id.to_string());
+            written.copy_node = Some(node);
+            written.as_of = Some(rfc3339(as_of));
+            replacement::Rescue::Failover
+        }
+        Rescue::Restore { at } => {
+            written.as_of = Some(rfc3339(at));
+            replacement::Rescue::Restore
+        }
+        Rescue::Emptied => replacement::Rescue::Emptied,
+        Rescue::PerNode => replacement::Rescue::PerNode,
+        Rescue::Stranded => replacement::Rescue::Stranded,
+    };
+    written
 }
 
 async fn service_ids(api: &Api, request: &RebalanceRequest) -> ApiResult<Vec<ServiceId>> {

@@ -1,0 +1,61 @@
+//! What becomes of a node's data when another machine takes its place.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::{objects, words};
+
+pub const REPLACEMENT: Endpoint<Replacement> = Endpoint::new(
+    Method::Get,
+    "/nodes/{name}/replacement",
+    "Says what data a node holds, and what becomes of it if another machine takes its place. Nothing is changed.",
+);
+
+words! {
+    /// Where a volume's data comes from afterwards: by a `move` from the node itself, by a `failover` from a standby copy,
+    /// or by a `restore` from a backup. An `emptied` volume stands apart, and follows the failover of others without its
+    /// data. A global service makes a `per_node` volume anew. The tasks of a `stranded` one wait.
+    pub enum Rescue {
+        Stranded = "stranded",
+        Move = "move",
+        Failover = "failover",
+        Restore = "restore",
+        Emptied = "emptied",
+        PerNode = "per_node",
+    }
+}
+
+objects! {
+    /// What a node holds, and what its replacement would do with that.
+    pub struct Replacement {
+        node: String,
+        /// The node does not answer, so none of the data can come from it.
+        lost: bool,
+        /// The volumes whose data is on the node, sorted by name.
+        volumes: Vec<HeldVolume>,
+        /// The constraints that only this node meets, by something other than its role and its labels.
+        pins: Vec<Pin>,
+        /// Sentences about other data on the node.
+        notes: Vec<String>,
+        /// Why `shoal machine replace` needs `--force`, with the ways out.
+        refusal: Option<String>,
+    }
+
+    /// A volume whose data is on a node that is to be replaced.
+    pub struct HeldVolume {
+        #[serde(rename = "ID")]
+        id: String,
+        name: String,
+        /// The slots that mount it, as `db.1`, and the names of global services.
+        used_by: Vec<String>,
+        size_bytes: Option<u64>,
+        rescue: Rescue,
+        /// The node with the copy that a failover takes.
+        #[serde(rename = "CopyNodeID")]
+        copy_node_id: Option<String>,
+        copy_node: Option<String>,
+        /// The time of the copy or the backup. What was written later is lost.
+        as_of: Option<String>,
+    }
+
+    /// A constraint of a service.
+    pub struct Pin { service: String, constraint: String }
+}
