@@ -4,7 +4,7 @@ use super::backups;
 use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
-use shoal_model::{Availability, Cluster, Node, NodeId, NodeState, NodeStatus};
+use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -103,6 +103,12 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     };
     let meant = match node.status.state {
         NodeState::Ready | NodeState::Unknown => None,
+        _ if node.status.message == NodeStatus::LEFT && node.spec.role == NodeRole::Manager => {
+            Some(down(
+                "has left the cluster, but counts as a manager until it is demoted",
+                "demote",
+            ))
+        }
         _ if node.status.message == NodeStatus::LEFT => {
             Some(down("has left the cluster, and is still listed", "inspect --pretty"))
         }

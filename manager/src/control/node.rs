@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::quorum;
 use crate::rules::task::orphan;
 use crate::rules::{Failure, validate};
-use crate::store::{State, role_now};
+use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
@@ -169,7 +169,7 @@ impl ControlApi {
     /// The node `id` leaves for good: its tasks are replaced, and its object waits to be removed by the user.
     ///
     /// # Errors
-    /// It is a manager, it is unknown, or the change could not be written.
+    /// It is unknown, or the change could not be written.
     pub async fn leave(&self, id: NodeId) -> Result<(), RpcError> {
         self.context.leave(id).await.map_err(|failure| failure.error)
     }
@@ -252,15 +252,10 @@ impl Context {
         self.propose(vec![change]).await.map(drop)
     }
 
+    /// A manager says so only when it is forced to leave. It stays a member of Raft until the user demotes it.
     async fn leave(&self, id: NodeId) -> Result<(), Failure> {
         let state = self.fresh_view().await?;
         let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
-        let name = node.display_name();
-        if role_now(node) == NodeRole::Manager {
-            return Err(Failure::precondition(format!(
-                "node `{name}` is a manager: demote it first (`shoal node demote {name}`), or leave with `--force`"
-            )));
-        }
         let mut actions = orphan_tasks(&state, id, self.clock.now(), "the node left the cluster");
         actions.push(StoreAction::SetNodeStatus {
             node_id: id,

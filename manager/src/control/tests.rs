@@ -384,6 +384,17 @@ async fn a_flood_of_requests_to_leave_writes_little() {
 }
 
 #[tokio::test]
+async fn a_manager_that_is_forced_to_leave_is_known_to_have_left() {
+    let world = World::new();
+    let id = NodeId::from_bits(2);
+    let node = Object::Node(Box::new(networks::node(id, NodeRole::Manager)));
+    world.consensus.propose(vec![StoreAction::Create(node)]).await.unwrap();
+    world.api.leave(id).await.unwrap();
+    let view = world.store.view();
+    assert_eq!(view.node(id).unwrap().status.message, shoal_model::NodeStatus::LEFT);
+}
+
+#[tokio::test]
 async fn long_lists_come_in_pages() {
     let world = World::new();
     world.create(spec("web")).await.unwrap();
