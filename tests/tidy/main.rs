@@ -44,6 +44,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-tree", &["shoal-model"]),
     ("shoal-dockerfile", &["shoal-tree", "shoal-model"]),
     ("shoal-http", &[]),
+    ("shoal-delta", &[]),
     ("shoal-buildkit", &["shoal-tree", "shoal-model"]),
     ("shoal-image", &["shoal-dockerfile", "shoal-http", "shoal-tree", "shoal-model"]),
     ("shoal-runtime", &["shoal-wire", "shoal-model"]),
@@ -79,6 +80,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-build",
         &[
+            "shoal-delta",
             "shoal-buildkit",
             "shoal-engine",
             "shoal-image",
@@ -147,6 +149,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-client",
         &[
+            "shoal-delta",
             "shoal-buildkit",
             "shoal-wire",
             "shoal-compose",

@@ -2,12 +2,14 @@
 
 use crate::cache::{CACHE_BYTES_MAX, Cache, CacheUsage, PruneOptions};
 use crate::check::check;
+use crate::client::Archive;
 use crate::context::{Context, ContextSource};
 use crate::error::{BuildError, Result, blocking, invalid};
 use crate::files::{Fetcher, Files};
 use crate::finish::{Built, build_all};
 use crate::import::{CachedStep, StepSource};
 use crate::job::{Job, Slot};
+use crate::kept_context;
 use crate::options::{BuildOptions, CachePlace, Progress};
 use crate::outline;
 use crate::plan::Plan;
@@ -147,6 +149,26 @@ impl Builder {
         Box::pin(async move {
             let fetcher = Fetcher { options: Some(options), ..self.fetcher().await };
             Context::receive(source, options, fetcher).await
+        })
+    }
+
+    /// The fingerprints of the context that is kept under `name`. They are empty if there is none.
+    pub fn kept_context<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<u8>>> {
+        Box::pin(async move { kept_context::fingerprints(self.cache().await?, name).await })
+    }
+
+    /// Receives the differences from the context that is kept under `name`, and returns the whole archive.
+    ///
+    /// Fails with [`BuildError::StaleContext`] if they refer to a context that is no longer kept.
+    pub fn apply_delta<'a>(
+        &'a self,
+        name: &'a str,
+        delta: Archive,
+    ) -> BoxFuture<'a, Result<Archive>> {
+        Box::pin(async move {
+            let cache = self.cache().await?;
+            let scratch = self.workspace.scratch().await?;
+            kept_context::receive(cache, scratch, name, delta).await
         })
     }
 

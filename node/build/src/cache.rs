@@ -1,4 +1,5 @@
-//! Results of earlier steps, by a digest of all that went into them; and the directories of `--mount=type=cache`.
+//! Results of earlier steps, by a digest of all that went into them; the directories of `--mount=type=cache`; and
+//! those of kept contexts, which are treated like them.
 //!
 //! The list is only a hint. Layers are in the image store, and a record whose image is gone is a miss.
 
@@ -31,6 +32,9 @@ pub(crate) struct Record {
     pub(crate) image: Option<Digest>,
     /// The chain id of the files after the step.
     pub(crate) top: Option<Digest>,
+    /// Whether its directory has a kept context.
+    #[serde(default)]
+    pub(crate) is_context: bool,
     /// Held by the steps that have its directory mounted.
     #[serde(skip)]
     pub(crate) lock: Arc<RwLock<()>>,
@@ -48,6 +52,7 @@ impl Record {
             bytes: 0,
             image: None,
             top: None,
+            is_context: false,
             lock: Arc::default(),
         }
     }
@@ -62,8 +67,10 @@ pub struct CacheUsage {
     pub used: Timestamp,
     pub uses: u64,
     pub bytes: u64,
-    /// Whether the entry is the directory of a cache mount, rather than the result of a step.
+    /// Whether the entry is a directory, as that of a cache mount is, rather than the result of a step.
     pub is_mount: bool,
+    /// Whether the entry is the last context of a client.
+    pub is_context: bool,
     pub in_use: bool,
     /// A listed image has the same layer, so removing the entry frees nothing.
     pub shared: bool,
@@ -160,6 +167,7 @@ impl Cache {
             uses: record.uses,
             bytes: record.bytes,
             is_mount: record.top.is_none() && self.mount_dir(id).exists(),
+            is_context: record.is_context,
             in_use: Arc::strong_count(&record.lock) > 1,
             shared: record.top.as_ref().is_some_and(|top| listed.contains(top)),
         };

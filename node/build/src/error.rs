@@ -36,6 +36,9 @@ pub enum BuildError {
     Engine(#[from] EngineError),
     #[error("the build was cancelled")]
     Cancelled,
+    /// Another build has replaced the kept context that a delta refers to, or it was pruned.
+    #[error("the kept context has changed meanwhile: send the whole context")]
+    StaleContext,
 }
 
 pub(crate) type Result<T, E = BuildError> = std::result::Result<T, E>;
@@ -52,6 +55,7 @@ impl BuildError {
             Self::At { err, .. } => err.kind(),
             Self::Engine(err) => err.kind(),
             Self::Cancelled => ErrorKind::Unavailable,
+            Self::StaleContext => ErrorKind::Conflict,
         }
     }
 

@@ -10,6 +10,7 @@
 //! * `run` and `copy` carry out the instructions that make layers.
 //! * `key` computes cache keys, and `cache` keeps the results of earlier steps. `import` and `export` exchange them
 //!   with other caches.
+//! * `kept_context` keeps the last context of a far client in that cache, so that it sends only what has changed.
 //! * `attest`, `provenance` and `materials` make provenance and SBOMs.
 //! * `outline` answers `--call`, without any I/O.
 //! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no state on disk. See
@@ -44,6 +45,7 @@ mod files;
 mod finish;
 mod import;
 mod job;
+mod kept_context;
 mod key;
 mod materials;
 mod mount_spec;

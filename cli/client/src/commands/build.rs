@@ -4,6 +4,7 @@ use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
 use crate::args::image::{PushArgs, TransferArgs};
 use crate::client::{Call, Chunks, Client};
+use crate::commands::build_delta::{KeptContext, Upload, with_changes_first};
 use crate::commands::build_session::Session;
 use crate::commands::image::push;
 use crate::commands::progress::{Progress, unless_error};
@@ -34,8 +35,12 @@ const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 const SECRETS_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
+    with_changes_first(async |upload| build_once(client, args, upload).await).await
+}
+
+async fn build_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result<()> {
     let session = Session::open(client, args).await?;
-    let call = request(client, args)?.query(&session.query).repeated("cacheto", &session.cache_to);
+    let call = request(client, args, &session, upload).await?;
     if args.check || args.call.as_deref().is_some_and(|name| name != "build") {
         let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
         let call = call.query(&(("check", true), ("call", name)));
@@ -92,8 +97,17 @@ pub(crate) async fn build_observed(
     args: &BuildArgs,
     hear: &mut (dyn FnMut(&Message) + Send),
 ) -> Result<()> {
+    with_changes_first(async |upload| observe_once(client, args, upload, &mut *hear).await).await
+}
+
+async fn observe_once(
+    client: &Client,
+    args: &BuildArgs,
+    upload: Upload,
+    hear: &mut (dyn FnMut(&Message) + Send),
+) -> Result<()> {
     let session = Session::open(client, args).await?;
-    let call = request(client, args)?.query(&session.query).repeated("cacheto", &session.cache_to);
+    let call = request(client, args, &session, upload).await?;
     let following = async move {
         let mut messages = call.query(&[("steps", true)]).json_lines::<Message>().await?;
         let mut result = None;
@@ -110,12 +124,19 @@ pub(crate) async fn build_observed(
     }
 }
 
-fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
+async fn request(
+    client: &Client,
+    args: &BuildArgs,
+    session: &Session,
+    upload: Upload,
+) -> Result<Call> {
     let hosts: Vec<_> = args.add_host.iter().map(|text| text.replacen('=', ":", 1)).collect();
     let security = args.security_opt.iter().map(|text| parse::security_option(text));
     let call = client
         .post(&["build"])
         .query(&query(client, args)?)
+        .query(&session.query)
+        .repeated("cacheto", &session.cache_to)
         .repeated("t", &args.tag)
         .repeated("allow", &args.allow)
         .repeated("attest", &attestations(args))
@@ -132,6 +153,11 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
     }
     let (dockerfile, mut tar) =
         if args.context == "-" { from_input(args)? } else { from_directory(args)? };
+    let kept =
+        if args.context == "-" { None } else { KeptContext::ask(client, args, upload).await };
+    if let Some(kept) = &kept {
+        tar = kept.delta(tar);
+    }
     if args.compress {
         // A row of gzip streams is one gzip stream.
         let gzip = |chunk: io::Result<Bytes>| {
@@ -141,7 +167,9 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         };
         tar = tar.map(gzip).boxed();
     }
-    Ok(call.query(&[("dockerfile", dockerfile)]).archive(tar))
+    Ok(call
+        .query(&[("dockerfile", dockerfile), ("delta", kept.map(|kept| kept.name))])
+        .archive(tar))
 }
 
 /// `--attest`, and the flags that are short for it.

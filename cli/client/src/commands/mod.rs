@@ -4,6 +4,7 @@ mod alert;
 pub(crate) mod authority;
 mod backup;
 mod build;
+mod build_delta;
 mod build_session;
 mod canary;
 mod certificate;

@@ -1,6 +1,6 @@
 //! Images between nodes, and the contents of registries.
 
-use super::endpoint::{Endpoint, Method};
+use super::endpoint::{Binary, Endpoint, Method};
 use crate::define::objects;
 use crate::docker::task_spec::Platform;
 use schemars::JsonSchema;
@@ -22,6 +22,12 @@ pub const SECOND_COPY: Endpoint<SecondCopy> = Endpoint::new(
     Method::Get,
     "/services/{name}/second-copy",
     "Tells whether those images of a service that no registry has are on at least two nodes.",
+);
+pub const KEPT_CONTEXT: Endpoint<Binary> = Endpoint::new(
+    Method::Get,
+    "/build/contexts/{name}",
+    "Returns the fingerprints of the build context that the node has kept under this name, or nothing. `POST /build` \
+     with `delta=NAME` then takes only the differences from it.",
 );
 pub const REPOSITORIES: Endpoint<Vec<String>, ImageQuery> = Endpoint::new(
     Method::Get,

@@ -4,6 +4,7 @@ use crate::caller::Permission::Write;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::edge::table::{Route, post};
+use crate::edge::v1::v1_raw;
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
@@ -11,7 +12,7 @@ use crate::state::Api;
 use crate::stream::json_line;
 use crate::time::{now, parse_time, rfc3339};
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -38,6 +39,7 @@ use shoal_spawn::JoinHandle;
 use shoal_wire::docker::progress::{self as wire, Aux, Message};
 use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
 use shoal_wire::go::non_empty;
+use shoal_wire::v1::image::KEPT_CONTEXT;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -52,7 +54,14 @@ pub(super) fn routes() -> Vec<Route> {
         post("/build", Write, build),
         post("/build/cancel", Write, cancel),
         post("/build/prune", Write, prune),
+        // Fingerprints can confirm a guess about the files.
+        v1_raw(&KEPT_CONTEXT, Write, kept_context),
     ]
+}
+
+async fn kept_context(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
+    let fingerprints = api.builder.kept_context(&name).await?;
+    Ok(([(http::header::CONTENT_TYPE, "application/octet-stream")], fingerprints).into_response())
 }
 
 async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiResult {
@@ -134,7 +143,13 @@ async fn source(
             )
         }
         Some(url) => ContextSource::Remote(url.to_owned()),
-        None => ContextSource::Archive(Box::new(body_reader(request))),
+        None => {
+            let body: Archive = Box::new(body_reader(request));
+            ContextSource::Archive(match params.get("delta") {
+                Some(name) => api.builder.apply_delta(name, body).await?,
+                None => body,
+            })
+        }
     })
 }
 
@@ -452,7 +467,11 @@ async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
 }
 
 pub(super) fn cache_type(entry: &CacheUsage) -> &'static str {
-    if entry.is_mount { "exec.cachemount" } else { "regular" }
+    match (entry.is_context, entry.is_mount) {
+        (true, _) => "source.local",
+        (false, true) => "exec.cachemount",
+        (false, false) => "regular",
+    }
 }
 
 /// One row of `system df`.

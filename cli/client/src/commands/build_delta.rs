@@ -1,0 +1,87 @@
+//! Sends the context of a build to a far daemon as its differences from the last one, which that daemon has kept.
+
+use crate::args::build::BuildArgs;
+use crate::client::{Chunks, Client};
+use crate::error::{CliError, Result};
+use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
+use hyper::body::Bytes;
+use shoal_delta::Encoder;
+use shoal_model::hash::sha256;
+use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::image::KEPT_CONTEXT;
+use std::path::Path;
+
+/// More fingerprints than these are not read. A daemon has at most half as many.
+const FINGERPRINTS_BYTES_MAX: usize = 16 << 20;
+
+/// How much of the context is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Upload {
+    Changes,
+    Everything,
+}
+
+/// What a daemon has kept of a directory.
+pub(super) struct KeptContext {
+    /// The value of the parameter `delta` of the build.
+    pub(super) name: String,
+    fingerprints: Vec<u8>,
+}
+
+impl KeptContext {
+    /// `None` if the plain archive is to be sent: the daemon is on this machine, or it keeps no contexts.
+    pub(super) async fn ask(client: &Client, args: &BuildArgs, upload: Upload) -> Option<Self> {
+        if client.dialer.is_local() {
+            return None;
+        }
+        let name = name(args)?;
+        // A Dockerfile from standard input could not be read for a second attempt.
+        let is_repeatable = args.file.as_deref() != Some("-");
+        let mut answer = client.v1(&KEPT_CONTEXT, &[name.as_str()]).raw().chunks().await.ok()?;
+        let mut fingerprints = Vec::new();
+        while upload == Upload::Changes
+            && is_repeatable
+            && let Some(piece) = answer.try_next().await.ok()?
+        {
+            fingerprints.extend_from_slice(&piece);
+            if fingerprints.len() > FINGERPRINTS_BYTES_MAX {
+                return None;
+            }
+        }
+        Some(Self { name, fingerprints })
+    }
+
+    /// The differences between `tar` and the kept archive. If `tar` fails, they break off.
+    pub(super) fn delta(&self, tar: Chunks) -> Chunks {
+        let start = Some((Encoder::new(&self.fingerprints), tar));
+        let pieces = stream::unfold(start, |state| async move {
+            let (mut encoder, mut tar) = state?;
+            Some(match tar.next().await {
+                Some(Ok(piece)) => (Ok(Bytes::from(encoder.push(&piece))), Some((encoder, tar))),
+                Some(Err(err)) => (Err(err), None),
+                None => (Ok(Bytes::from(encoder.finish())), None),
+            })
+        });
+        pieces.try_filter(|piece| future::ready(!piece.is_empty())).boxed()
+    }
+}
+
+/// Runs a build with only the changes of its context. If the daemon's copy was replaced or pruned meanwhile, which it
+/// says before it builds anything, runs it again with everything.
+pub(super) async fn with_changes_first(
+    mut build: impl AsyncFnMut(Upload) -> Result<()>,
+) -> Result<()> {
+    match build(Upload::Changes).await {
+        Err(CliError::Daemon { code: ErrorCode::Conflict, .. }) => build(Upload::Everything).await,
+        outcome => outcome,
+    }
+}
+
+/// The builds of one directory share a name, unless a Dockerfile has its own rules about what is left out.
+fn name(args: &BuildArgs) -> Option<String> {
+    let dir = Path::new(&args.context).canonicalize().ok()?;
+    let rules = args.file.as_ref().map(|file| Path::new(file).with_added_extension("dockerignore"));
+    let rules = rules.and_then(|path| path.canonicalize().ok()).unwrap_or_default();
+    let digest = sha256(format!("{}\0{}", dir.display(), rules.display()));
+    Some(format!("{}-{}", dir.file_name().unwrap_or_default().display(), digest.short()))
+}

@@ -1,0 +1,30 @@
+//! The bytes of a delta: [`MAGIC`], the fingerprint of the base's list of fingerprints, and steps. Numbers have four bytes,
+//! the lowest first.
+
+/// The number is the version of the format.
+pub(crate) const MAGIC: [u8; 8] = *b"shoal-d1";
+
+/// A step that takes chunks from the base. The position of the first and their number follow.
+pub(crate) const COPY: u8 = b'C';
+/// A step that brings a new chunk. Its length and its bytes follow.
+pub(crate) const LITERAL: u8 = b'L';
+/// The last step. Without it, the delta has broken off.
+pub(crate) const END: u8 = b'E';
+
+/// Only the last chunk of a stream may be shorter.
+pub(crate) const CHUNK_BYTES_MIN: usize = 4 << 10;
+/// The fingerprints are then about a thousandth of the stream.
+pub(crate) const CHUNK_BYTES_AVERAGE: usize = 16 << 10;
+pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
+
+pub(crate) const FINGERPRINT_BYTES: usize = 16;
+
+/// The first half of a SHA-256.
+pub(crate) type Fingerprint = [u8; FINGERPRINT_BYTES];
+
+pub(crate) fn fingerprint(bytes: &[u8]) -> Fingerprint {
+    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    let mut start = [0; FINGERPRINT_BYTES];
+    start.copy_from_slice(&digest.as_ref()[..FINGERPRINT_BYTES]);
+    start
+}
