@@ -2,7 +2,7 @@
 
 use crate::args::GlobalFlags;
 use crate::connection::dial::Dialer;
-use crate::connection::pool::{self, Pool};
+use crate::connection::pool;
 use crate::connection::{self, config};
 use crate::error::{CliError, Result};
 use base64::Engine as _;
@@ -42,7 +42,7 @@ const TASK_MESSAGE_CHARS_MAX: usize = 2_000;
 /// A body in pieces, as they arrive.
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// The address of one daemon. Each request has a connection of its own, unless the client is limited.
+/// The address of one daemon. Any number of its requests may be under way at once.
 #[derive(Clone)]
 pub(crate) struct Client {
     /// The machine that flags, environment or context name. Commands about one machine go nowhere else.
@@ -53,7 +53,8 @@ pub(crate) struct Client {
     is_trusted: bool,
     /// Requests go on to the node of this task.
     task: Option<String>,
-    pool: Option<Arc<Pool>>,
+    /// What the daemon lets this client do, if that is less than the user may.
+    limit: Option<Limit>,
     /// Shared with the clones that the requests carry.
     has_had_answer: Arc<AtomicBool>,
 }
@@ -69,7 +70,7 @@ impl Client {
             debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
             is_trusted: true,
             task: None,
-            pool: None,
+            limit: None,
             has_had_answer: Arc::default(),
         })
     }
@@ -83,14 +84,14 @@ impl Client {
             debug: false,
             is_trusted: false,
             task: None,
-            pool: None,
+            limit: None,
             has_had_answer: Arc::default(),
         }
     }
 
     /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are reused.
     pub(crate) fn limited(self, limit: Limit) -> Self {
-        Self { pool: Some(Arc::new(Pool::new(Arc::clone(&self.dialer), limit))), ..self }
+        Self { limit: Some(limit), ..self }
     }
 
     /// A client for the execs and files of a task, through this client's manager.
@@ -366,22 +367,10 @@ impl Call {
             if self.client.debug {
                 eprintln!("{} {} at {}", request.method(), request.uri(), self.client.dialer.host);
             }
-            let stream = match (&self.client.task, &self.client.pool) {
-                (Some(task), _) => {
-                    connection::tunnel::through(Box::new(self.client.tunnel(task, None).await?))
-                }
-                (None, Some(pool)) => return pool.send(request).await,
-                (None, None) => self.client.dialer.connect().await?,
-            };
-            let mut sender = pool::handshake(stream).await.map_err(protocol)?;
-            // No deadline: `stop -t -1` or a large `cp` is answered when it is done.
-            sender.send_request(request).await.map_err(|err| {
-                match std::error::Error::source(&err) {
-                    // Our own files could not be read.
-                    Some(cause) if err.is_user() => CliError::Refused(chain(cause)),
-                    _ => protocol(err),
-                }
-            })
+            let Client { dialer, task, limit, .. } = &self.client;
+            let Some(task) = task else { return dialer.send(request, *limit).await };
+            let carrier = Box::new(self.client.tunnel(task, None).await?);
+            pool::exchange(&dialer.host, connection::tunnel::through(carrier), request).await
         })
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod converge;
 mod copy;
 mod create;
 pub(crate) mod departure;
+mod dial_stdio;
 mod dispatch;
 mod dns;
 mod events;

@@ -3,9 +3,10 @@
 use crate::args::FormatArgs;
 use crate::args::system::SystemCommand;
 use crate::client::{Client, protocol};
+use crate::commands::dial_stdio::dial_stdio;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{print, until_interrupted};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::render::template::Format;
 use crate::render::{disk_usage, human};
 use serde::de::DeserializeOwned;
@@ -14,13 +15,12 @@ use shoal_model::spec::Platform;
 use shoal_wire::docker::system::{Info, Version};
 use shoal_wire::docker::usage::DiskUsage;
 use std::time::SystemTime;
-use tokio::io::AsyncWriteExt;
 
 pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<()> {
     match command {
         SystemCommand::Info(args) => info(client, args).await,
         SystemCommand::Events(args) => until_interrupted(super::events::events(client, args)).await,
-        SystemCommand::DialStdio => dial_stdio(client).await,
+        SystemCommand::DialStdio => dial_stdio(&client.dialer).await,
         SystemCommand::Df { format, verbose } => {
             let usage: DiskUsage =
                 client.get(&["system", "df"]).query(&[("totals", true)]).json().await?;
@@ -42,34 +42,6 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
 /// Templates see an answer as the daemon sent it, with fields that this client does not know. Our own texts use its type.
 fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
     Ok(shoal_wire::go::decode(answer.clone()).map_err(protocol)?.value)
-}
-
-/// Lasts until the daemon closes: the end of the input is only passed on.
-async fn dial_stdio(client: &Client) -> Result<()> {
-    let (mut from_daemon, mut to_daemon) = tokio::io::split(client.dialer.connect().await?);
-    let feeding = async {
-        // The daemon may answer without reading all of the request.
-        drop(tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await);
-        drop(to_daemon.shutdown().await);
-        // A silent stream has no write that would fail, so it would stay open after its client has gone.
-        drop(shoal_spawn::spawn_blocking(wait_until_output_has_no_reader).await);
-    };
-    let mut output = tokio::io::stdout();
-    tokio::select! {
-        copied = tokio::io::copy(&mut from_daemon, &mut output) => {
-            copied.map(drop).map_err(CliError::io("copy the daemon's output"))
-        }
-        () = feeding => Ok(()),
-    }
-}
-
-fn wait_until_output_has_no_reader() {
-    use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-    use std::os::fd::AsFd as _;
-    let output = std::io::stdout();
-    // Errors and hang-ups are reported without being asked for.
-    let mut watched = [PollFd::new(output.as_fd(), PollFlags::empty())];
-    while poll(&mut watched, PollTimeout::NONE) == Err(nix::errno::Errno::EINTR) {}
 }
 
 fn show(value: &Value, format: Option<&str>, text: impl FnOnce() -> String) -> Result<()> {

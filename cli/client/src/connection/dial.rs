@@ -1,25 +1,31 @@
-//! Opens a connection to a daemon: on a unix socket, by TCP with or without TLS, or through `ssh`.
+//! The handle to one daemon: on a unix socket, by TCP with or without TLS, or through `ssh`.
+//!
+//! *Invariants:* a request that fails with [`CliError::Connect`] or [`CliError::Denied`] has not reached the daemon.
+//! No request is sent with a [`Limit`] that the daemon has not confirmed on that same connection.
 
+use super::login::{LOGIN_MAX, Login};
+use super::pool::{self, Body, Pool};
+use super::relay::{Relay, Slot};
+use super::stream::Stream;
 use super::tls::TlsFiles;
 use crate::error::{CliError, Result};
 use crate::program::program_name;
-use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
+use hyper::header::{HOST, HeaderValue};
+use hyper::{Request, Response, Uri};
+use shoal_model::error::chain;
+use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::io;
-use std::os::fd::OwnedFd;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::process::Command;
-use tokio::sync::oneshot;
+use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
-use tokio_util::io::InspectReader;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long `ssh` may take to deliver the last bytes of a connection that was dropped.
-const SSH_LINGER: Duration = Duration::from_secs(2);
+const CONNECT_MAX: Duration = Duration::from_secs(30);
 
 /// A daemon as the user names it.
 pub(crate) struct Endpoint {
@@ -28,13 +34,17 @@ pub(crate) struct Endpoint {
     pub(crate) tls: Option<TlsFiles>,
 }
 
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-/// An endpoint that was understood.
+/// An endpoint that was understood. Nothing is opened until it is used.
+///
+/// Keep it for as long as the machine may be needed: it holds the ssh session that all requests share, and spaces out
+/// the attempts to log in.
 pub(crate) struct Dialer {
     pub(crate) host: String,
     way: Transport,
+    deadline: Duration,
+    pool: Arc<Pool>,
+    /// Held by the request that is next in line for a connection.
+    turn: Mutex<()>,
 }
 
 enum Transport {
@@ -44,10 +54,18 @@ enum Transport {
         port: u16,
         tls: Option<TlsConnector>,
     },
-    /// The arguments of `ssh`, up to the name of the remote client and its flags.
-    Ssh(Vec<String>),
-    /// All arguments of an `ssh` whose messages are not shown.
-    QuietSsh(Vec<String>),
+    Ssh {
+        relay: Box<Relay>,
+        /// The remote client and its flags, unless the relay is a script.
+        client: Option<String>,
+    },
+}
+
+/// What the next request travels on.
+enum Next {
+    Idle(SendRequest<Body>),
+    /// A new connection. Only ssh has slots.
+    New(Option<Slot>),
 }
 
 impl Dialer {
@@ -59,7 +77,11 @@ impl Dialer {
         };
         let way = match host.split_once("://").unwrap_or(("tcp", host)) {
             ("unix", path) => Transport::Unix(path.to_owned()),
-            ("ssh", rest) => Transport::Ssh(ssh_arguments(rest).ok_or_else(invalid)?),
+            ("ssh", rest) => {
+                let (place, client) = ssh_arguments(rest).ok_or_else(invalid)?;
+                let relay = Relay::new(Login::new(place), format!("{client} system dial-stdio"));
+                Transport::Ssh { relay: Box::new(relay), client: Some(client) }
+            }
             ("tcp", rest) => {
                 let (name, port) = name_and_port(rest.trim_end_matches('/')).ok_or_else(invalid)?;
                 let tls = tls.as_ref().map(TlsFiles::config).transpose()?;
@@ -75,12 +97,32 @@ impl Dialer {
             }
             _ => return Err(invalid()),
         };
-        Ok(Self { host: host.clone(), way })
+        Ok(Self::by(host.clone(), way))
     }
 
-    /// For a caller that polls, and reports failures itself. The remote command must relay its standard streams.
-    pub(crate) const fn quiet_ssh(host: String, arguments: Vec<String>) -> Self {
-        Self { host, way: Transport::QuietSsh(arguments) }
+    /// Reaches a daemon by a remote `command`, which must end in `system dial-stdio`.
+    pub(crate) fn through(host: String, login: Login, command: &str) -> Self {
+        let relay = Box::new(Relay::new(login, command.to_owned()));
+        Self::by(host, Transport::Ssh { relay, client: None })
+    }
+
+    fn by(host: String, way: Transport) -> Self {
+        let deadline = if matches!(way, Transport::Ssh { .. }) { LOGIN_MAX } else { CONNECT_MAX };
+        Self { host, way, deadline, pool: Arc::default(), turn: Mutex::default() }
+    }
+
+    /// `ssh` asks the user nothing, shows nothing, and refuses a host whose key it does not know.
+    pub(crate) fn unattended(mut self) -> Self {
+        if let Transport::Ssh { relay, .. } = &mut self.way {
+            relay.remote.login.is_unattended = true;
+        }
+        self
+    }
+
+    /// Sets how long a request waits for its connection, the login included. A login that takes longer goes on, and
+    /// serves a later request. So does one whose request is dropped.
+    pub(crate) fn with_deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
     }
 
     /// Whether the daemon is on this machine.
@@ -90,33 +132,114 @@ impl Dialer {
 
     /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
     pub(crate) fn remote_shoal(&self, words: &str) -> Option<Command> {
-        let Transport::Ssh(arguments) = &self.way else { return None };
-        let mut ssh = Command::new("ssh");
-        ssh.args(arguments).arg(words);
-        Some(ssh)
+        let Transport::Ssh { relay, client: Some(client) } = &self.way else { return None };
+        Some(relay.remote.login.command(&format!("{client} {words}")))
     }
 
-    pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
-        let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
-        opened.unwrap_or_else(|late| Err(late.into())).map_err(|err| {
-            match (&self.way, err.kind()) {
-                (Transport::Unix(_), io::ErrorKind::PermissionDenied) => {
-                    CliError::Denied { socket: self.host.clone() }
+    /// Sends a request, and waits for the head of its answer without a deadline: `stop -t -1` or a large `cp` is
+    /// answered when it is done. With a `limit`, the daemon allows only that much.
+    ///
+    /// After an error other than [`CliError::Connect`] and [`CliError::Denied`], the daemon may have carried it out.
+    pub(crate) async fn send(
+        &self,
+        mut request: Request<Body>,
+        limit: Option<Limit>,
+    ) -> Result<Response<Incoming>> {
+        if let Some(limit) = limit {
+            request.headers_mut().insert(LIMIT_HEADER, HeaderValue::from_static(limit.as_str()));
+        }
+        loop {
+            let (mut sender, is_new) = match self.idle_or_slot(limit).await {
+                Next::Idle(sender) => (sender, false),
+                Next::New(slot) => (self.begin_http(slot, limit).await?, true),
+            };
+            match sender.try_send_request(request).await {
+                Ok(response) => {
+                    if limit.is_some() || self.relay().is_some_and(Relay::is_plain) {
+                        shoal_spawn::spawn(Arc::clone(&self.pool).keep(sender, limit));
+                    }
+                    return Ok(response);
                 }
-                _ => CliError::Connect { socket: self.host.clone(), cause: err.to_string() },
+                Err(mut err) => match err.take_message().filter(|_| !is_new) {
+                    Some(unsent) => request = unsent,
+                    None => return Err(pool::failure(&self.host, &err.into_error())),
+                },
             }
+        }
+    }
+
+    /// Opens a connection for the caller alone. Through ssh, only its first read may tell that the daemon is down.
+    pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
+        self.connect_in(None).await
+    }
+
+    fn relay(&self) -> Option<&Relay> {
+        if let Transport::Ssh { relay, .. } = &self.way { Some(relay) } else { None }
+    }
+
+    async fn idle_or_slot(&self, limit: Option<Limit>) -> Next {
+        let Some(relay) = self.relay() else {
+            return self.pool.take(limit).map_or(Next::New(None), Next::Idle);
+        };
+        let _turn = self.turn.lock().await;
+        tokio::select! {
+            biased;
+            sender = self.pool.next(limit) => Next::Idle(sender),
+            slot = relay.slot() => Next::New(Some(slot)),
+        }
+    }
+
+    /// Asks for the limit with a ping, because an older daemon would carry out a real request before its answer gives
+    /// it away.
+    async fn begin_http(
+        &self,
+        slot: Option<Slot>,
+        limit: Option<Limit>,
+    ) -> Result<SendRequest<Body>> {
+        let host = &self.host;
+        let failed = |cause| CliError::Connect { socket: host.clone(), cause };
+        let lost = |err: hyper::Error| failed(chain(&err));
+        let mut sender = pool::handshake(self.connect_in(slot).await?).await.map_err(lost)?;
+        let Some(limit) = limit else { return Ok(sender) };
+        let limit = HeaderValue::from_static(limit.as_str());
+        let mut ping = Request::new(Body::default());
+        *ping.uri_mut() = Uri::from_static("/_ping");
+        ping.headers_mut().insert(HOST, HeaderValue::from_static("shoal"));
+        ping.headers_mut().insert(LIMIT_HEADER, limit.clone());
+        let (answer, mut body) = sender.send_request(ping).await.map_err(lost)?.into_parts();
+        if !answer.status.is_success() {
+            return Err(failed(format!("it answers a ping with {}", answer.status)));
+        }
+        if answer.headers.get(LIMIT_HEADER) != Some(&limit) {
+            return Err(CliError::Refused(format!(
+                "the daemon at `{host}` can't limit what the dashboard may do: upgrade it"
+            )));
+        }
+        while body.frame().await.transpose().map_err(lost)?.is_some() {}
+        sender.ready().await.map_err(lost)?;
+        Ok(sender)
+    }
+
+    async fn connect_in(&self, slot: Option<Slot>) -> Result<Box<dyn Stream>> {
+        let late = |_| {
+            Err(io::Error::other(format!("no answer within {} s", self.deadline.as_secs_f32())))
+        };
+        let opened = tokio::time::timeout(self.deadline, self.open(slot)).await;
+        opened.unwrap_or_else(late).map_err(|err| match (&self.way, err.kind()) {
+            (Transport::Unix(_), io::ErrorKind::PermissionDenied) => {
+                CliError::Denied { socket: self.host.clone() }
+            }
+            _ => CliError::Connect { socket: self.host.clone(), cause: err.to_string() },
         })
     }
 
-    async fn open(&self) -> io::Result<Box<dyn Stream>> {
+    async fn open(&self, slot: Option<Slot>) -> io::Result<Box<dyn Stream>> {
         match &self.way {
             Transport::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
-            Transport::Ssh(arguments) => Ok(Box::new(through_ssh(
-                Command::new("ssh").args(arguments).arg("system dial-stdio"),
-            )?)),
-            Transport::QuietSsh(arguments) => Ok(Box::new(through_ssh(
-                Command::new("ssh").args(arguments).stderr(Stdio::null()),
-            )?)),
+            Transport::Ssh { relay, .. } => match slot {
+                Some(slot) => relay.open(slot).await,
+                None => relay.open(relay.slot().await).await,
+            },
             Transport::Tcp { name, port, tls } => {
                 let stream = TcpStream::connect((name.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;
@@ -137,49 +260,21 @@ fn name_and_port(text: &str) -> Option<(&str, Option<u16>)> {
 }
 
 /// From `[USER@]HOST[:PORT][/SOCKET]`. No part can become an option of `ssh`, or a command of the remote shell.
-fn ssh_arguments(text: &str) -> Option<Vec<String>> {
+///
+/// Returns the arguments that name the machine, and the remote client with its flags.
+fn ssh_arguments(text: &str) -> Option<(Vec<String>, String)> {
     let (place, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
     let (user, place) = place.rsplit_once('@').unwrap_or(("", place));
     let (name, port) = name_and_port(place).filter(|(name, _)| !name.is_empty())?;
-    let mut words =
-        vec!["-T".to_owned(), format!("-oConnectTimeout={}", CONNECT_TIMEOUT.as_secs())];
+    let mut words = Vec::new();
     words.extend((!user.is_empty()).then(|| format!("-l{user}")));
     words.extend(port.map(|port| format!("-p{port}")));
     let host = match socket {
         "" | "/" => String::new(),
         _ => format!(" --host=unix://{}", shlex::try_quote(socket).ok()?),
     };
-    let command = format!("{}{host}", program_name());
-    words.extend(["--".to_owned(), name.to_owned(), command]);
-    Some(words)
-}
-
-fn through_ssh(ssh: &mut Command) -> io::Result<impl Stream + use<>> {
-    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-    let theirs = OwnedFd::from(theirs);
-    ssh.stdin(theirs.try_clone()?).stdout(theirs);
-    // SAFETY: prctl(2) may be called between fork and exec.
-    unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
-    let mut child = ssh
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
-    ours.set_nonblocking(true)?;
-    // `ssh` takes a closed connection for the end of its input, and would wait for ever on a log that is silent.
-    let (in_use, dropped) = oneshot::channel::<()>();
-    shoal_spawn::spawn(async move {
-        let abandoned = async {
-            drop(dropped.await);
-            tokio::time::sleep(SSH_LINGER).await;
-        };
-        tokio::select! {
-            _ = child.wait() => {}
-            () = abandoned => {}
-        }
-    });
-    Ok(InspectReader::new(UnixStream::from_std(ours)?, move |_| {
-        let _held = &in_use;
-    }))
+    words.extend(["--".to_owned(), name.to_owned()]);
+    Some((words, format!("{}{host}", program_name())))
 }
 
 #[cfg(test)]
@@ -188,7 +283,10 @@ mod tests {
 
     #[test]
     fn ssh_addresses_inject_nothing() {
-        let words = |text| ssh_arguments(text).unwrap()[2..].join("|");
+        let words = |text| {
+            let (place, client) = ssh_arguments(text).unwrap();
+            format!("{}|{client}", place.join("|"))
+        };
         assert_eq!(words("me@[::1]:22"), "-lme|-p22|--|::1|shoal");
         assert_eq!(words("-oX/a;b"), "--|-oX|shoal --host=unix://'/a;b'");
         assert_eq!(ssh_arguments("me@").or(ssh_arguments("host:port")), None);

@@ -3,7 +3,11 @@
 pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod dial;
+pub(crate) mod login;
+pub(crate) mod multiplex;
 pub(crate) mod pool;
+mod relay;
+pub(crate) mod stream;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 

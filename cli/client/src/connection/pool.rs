@@ -1,128 +1,104 @@
-//! Connections that serve one request after another, for a client that runs long. Over ssh each new one is a login.
+//! HTTP on a connection, and the connections that wait for their next request.
 //!
-//! *Invariant:* no request is sent to a daemon that has not confirmed the pool's [`Limit`] on that same connection.
+//! Reuse pays where a new connection costs round trips: for the dashboard, whose [`Limit`] each one must confirm, and
+//! where each one is an ssh session.
 
-use super::dial::{Dialer, Stream};
+use super::relay::SESSIONS_MAX;
+use super::stream::{Stream, Unreached};
 use crate::error::{CliError, Result};
-use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{HOST, HeaderValue};
-use hyper::{Request, Response, Uri};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use shoal_model::error::chain;
-use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
+use shoal_wire::v1::limit::Limit;
+use std::error::Error as _;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::Notify;
 
-const IDLE_CONNECTIONS_MAX: usize = 8;
+const IDLE_CONNECTIONS_MAX: usize = SESSIONS_MAX;
 /// Well below the time after which the daemon closes an idle connection, so that no request crosses that close.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(90);
-/// By default sshd refuses logins while ten others are under way.
-const DIALS_AT_ONCE_MAX: usize = 6;
 
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
+/// Sends one request on a connection that serves no other. `host` names the daemon in errors.
+pub(crate) async fn exchange(
+    host: &str,
+    stream: Box<dyn Stream>,
+    request: Request<Body>,
+) -> Result<Response<Incoming>> {
+    let mut sender = handshake(stream).await.map_err(|err| failure(host, &err))?;
+    sender.send_request(request).await.map_err(|err| failure(host, &err))
+}
+
 /// Begins HTTP on a connection.
-pub(crate) async fn handshake(stream: Box<dyn Stream>) -> hyper::Result<SendRequest<Body>> {
+pub(super) async fn handshake(stream: Box<dyn Stream>) -> hyper::Result<SendRequest<Body>> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // Ends with the sender or with the peer; its error reaches the request that is under way.
     shoal_spawn::spawn(connection.with_upgrades());
     Ok(sender)
 }
 
-/// The connections to one daemon.
-pub(crate) struct Pool {
-    dialer: Arc<Dialer>,
-    limit: Limit,
-    /// Each with the time since when it is idle, the longest first.
-    idle: Mutex<Vec<(SendRequest<Body>, Instant)>>,
-    dials: Semaphore,
+/// The error of a request that has no answer. It is [`CliError::Connect`] only if the daemon has got none of it.
+pub(super) fn failure(host: &str, err: &hyper::Error) -> CliError {
+    match (Unreached::behind(err), err.source()) {
+        (Some(cause), _) => CliError::Connect { socket: host.to_owned(), cause: cause.to_string() },
+        // Our own files could not be read.
+        (None, Some(cause)) if err.is_user() => CliError::Refused(chain(cause)),
+        (None, _) => CliError::Protocol(chain(err)),
+    }
+}
+
+/// The idle connections to one daemon.
+#[derive(Default)]
+pub(super) struct Pool {
+    /// The one that has been idle for longest comes first.
+    idle: Mutex<Vec<Idle>>,
+    returned: Notify,
+}
+
+struct Idle {
+    sender: SendRequest<Body>,
+    /// What the daemon has confirmed on this connection.
+    limit: Option<Limit>,
+    since: Instant,
 }
 
 impl Pool {
-    pub(crate) fn new(dialer: Arc<Dialer>, limit: Limit) -> Self {
-        Self { dialer, limit, idle: Mutex::default(), dials: Semaphore::new(DIALS_AT_ONCE_MAX) }
+    pub(super) fn take(&self, limit: Option<Limit>) -> Option<SendRequest<Body>> {
+        let mut all = self.idle.lock();
+        all.retain(|idle| idle.sender.is_ready() && idle.since.elapsed() < IDLE_TIME_MAX);
+        let index = all.iter().rposition(|idle| limit.is_none() || idle.limit == limit)?;
+        Some(all.remove(index).sender)
     }
 
-    /// Sends a request with the pool's limit. It is repeated only if none of it was sent.
-    pub(crate) async fn send(
-        self: &Arc<Self>,
-        mut request: Request<Body>,
-    ) -> Result<Response<Incoming>> {
-        request.headers_mut().insert(LIMIT_HEADER, self.limit_value());
+    /// Waits until there is a connection to take.
+    pub(super) async fn next(&self, limit: Option<Limit>) -> SendRequest<Body> {
         loop {
-            let known = self.take_idle();
-            let is_new = known.is_none();
-            let mut sender = match known {
-                Some(sender) => sender,
-                None => self.connect().await?,
-            };
-            match sender.try_send_request(request).await {
-                Ok(response) => {
-                    shoal_spawn::spawn(Arc::clone(self).keep(sender));
-                    return Ok(response);
-                }
-                Err(mut err) => match err.take_message().filter(|_| !is_new) {
-                    Some(unsent) => request = unsent,
-                    None => return Err(CliError::Protocol(chain(&err.into_error()))),
-                },
+            let mut returned = pin!(self.returned.notified());
+            returned.as_mut().enable();
+            if let Some(sender) = self.take(limit) {
+                return sender;
             }
+            returned.await;
         }
-    }
-
-    fn limit_value(&self) -> HeaderValue {
-        HeaderValue::from_static(self.limit.as_str())
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(SendRequest<Body>, Instant)>> {
-        self.idle.lock()
-    }
-
-    fn take_idle(&self) -> Option<SendRequest<Body>> {
-        let mut idle = self.idle();
-        idle.retain(|(sender, since)| sender.is_ready() && since.elapsed() < IDLE_TIME_MAX);
-        idle.pop().map(|(sender, _)| sender)
     }
 
     /// Waits until the answer was read to its end. One that is abandoned or upgraded closes the sender instead.
-    async fn keep(self: Arc<Self>, mut sender: SendRequest<Body>) {
+    pub(super) async fn keep(self: Arc<Self>, mut sender: SendRequest<Body>, limit: Option<Limit>) {
         if sender.ready().await.is_ok() {
-            let mut idle = self.idle();
-            idle.push((sender, Instant::now()));
-            if idle.len() > IDLE_CONNECTIONS_MAX {
-                idle.remove(0);
+            let mut all = self.idle.lock();
+            all.push(Idle { sender, limit, since: Instant::now() });
+            if all.len() > IDLE_CONNECTIONS_MAX {
+                all.remove(0);
             }
+            self.returned.notify_waiters();
         }
-    }
-
-    /// Asks with a ping, because an older daemon would carry out a real request before its answer gives it away.
-    async fn connect(&self) -> Result<SendRequest<Body>> {
-        // Acquiring fails only if the semaphore is closed, and nothing closes it.
-        let _turn = self.dials.acquire().await;
-        let host = &self.dialer.host;
-        let failed = |cause| CliError::Connect { socket: host.clone(), cause };
-        let lost = |err: hyper::Error| failed(chain(&err));
-        let mut sender = handshake(self.dialer.connect().await?).await.map_err(lost)?;
-        let mut ping = Request::new(Body::default());
-        *ping.uri_mut() = Uri::from_static("/_ping");
-        ping.headers_mut().insert(HOST, HeaderValue::from_static("shoal"));
-        ping.headers_mut().insert(LIMIT_HEADER, self.limit_value());
-        let (answer, mut body) = sender.send_request(ping).await.map_err(lost)?.into_parts();
-        if !answer.status.is_success() {
-            return Err(failed(format!("it answers a ping with {}", answer.status)));
-        }
-        if answer.headers.get(LIMIT_HEADER) != Some(&self.limit_value()) {
-            return Err(CliError::Refused(format!(
-                "the daemon at `{host}` can't limit what the dashboard may do: upgrade it"
-            )));
-        }
-        while body.frame().await.transpose().map_err(lost)?.is_some() {}
-        sender.ready().await.map_err(lost)?;
-        Ok(sender)
     }
 }

@@ -1,6 +1,6 @@
 //! The client's end of a tunnel to a task's node, as a plain connection.
 
-use super::dial::Stream;
+use super::stream::Stream;
 use futures_util::{StreamExt as _, stream};
 use std::io;
 use tokio::sync::oneshot;

@@ -10,6 +10,7 @@ use super::remote::Machine;
 use crate::args::GlobalFlags;
 use crate::args::machine::RebootArgs;
 use crate::commands::print;
+use crate::connection::login::LOGIN_PAUSE;
 use crate::error::{CliError, Result};
 use shoal_wire::docker::node::Node;
 use std::time::Duration;
@@ -17,8 +18,6 @@ use std::time::Duration;
 /// Servers check their memory and their disks for minutes.
 const BOOT_MAX: Duration = Duration::from_secs(900);
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
-/// Firewalls limit the rate of ssh connections: `ufw limit` allows six in 30 s.
-const LOGIN_PAUSE: Duration = Duration::from_secs(6);
 
 pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()> {
     let mut cluster = Cluster::open(flags).await?;

@@ -16,6 +16,7 @@ use shoal_model::NodeId;
 use shoal_transport::PeerIdentity;
 use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::docker::system::SwarmInfo;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Values of [`SwarmInfo::local_node_state`].
@@ -182,6 +183,7 @@ impl Machine {
             }
         }
         self.say("installing");
+        self.ssh.is_outdated.store(!self.ssh.is_root, Ordering::Relaxed);
         let output = self.try_run(&script, &[]).await?;
         if output.succeeded && !output.stderr.is_empty() {
             self.say(&output.stderr);

@@ -1,0 +1,67 @@
+//! `shoal system dial-stdio`, which clients run over ssh.
+
+use crate::connection::dial::Dialer;
+use crate::connection::multiplex;
+use crate::connection::stream::Stream;
+use crate::error::{CliError, Result};
+use futures_util::FutureExt as _;
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+
+/// Each read of standard input is handed to another thread, so few and large ones are faster.
+const INPUT_BUFFER_BYTES: usize = 256 << 10;
+
+/// Carries many connections if the client asks for that, and otherwise one. It fails at once if the daemon is down.
+pub(super) async fn dial_stdio(dialer: &Arc<Dialer>) -> Result<()> {
+    let mut daemon = dialer.connect().await?;
+    let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, tokio::io::stdin());
+    let first = tokio::select! {
+        first = multiplex::await_greeting(&mut input) => first,
+        // A daemon never speaks first, so it has closed the connection.
+        _ = daemon.read_u8() => return Ok(()),
+    };
+    if let Some(first) = first.map_err(CliError::io("read from standard input"))? {
+        return carry_one(first.as_slice().chain(input), daemon).await;
+    }
+    drop(daemon);
+    let connect = || {
+        let dialer = Arc::clone(dialer);
+        async move { dialer.connect().await.map_err(without_advice) }.boxed()
+    };
+    let session = Box::new(tokio::io::join(input, tokio::io::stdout()));
+    multiplex::serve(session, connect).await.map_err(CliError::io("serve the client"))
+}
+
+/// The client adds advice of its own.
+fn without_advice(error: CliError) -> io::Error {
+    io::Error::other(error.to_string().lines().next().unwrap_or_default().to_owned())
+}
+
+/// Lasts until the daemon closes: the end of the input is only passed on.
+async fn carry_one(mut input: impl AsyncRead + Unpin, daemon: Box<dyn Stream>) -> Result<()> {
+    let (mut from_daemon, mut to_daemon) = tokio::io::split(daemon);
+    let feeding = async {
+        // The daemon may answer without reading all of the request.
+        drop(tokio::io::copy(&mut input, &mut to_daemon).await);
+        drop(to_daemon.shutdown().await);
+        // A silent stream has no write that would fail, so it would stay open after its client has gone.
+        drop(shoal_spawn::spawn_blocking(wait_until_output_has_no_reader).await);
+    };
+    let mut output = tokio::io::stdout();
+    tokio::select! {
+        copied = tokio::io::copy(&mut from_daemon, &mut output) => {
+            copied.map(drop).map_err(CliError::io("copy the daemon's output"))
+        }
+        () = feeding => Ok(()),
+    }
+}
+
+fn wait_until_output_has_no_reader() {
+    use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+    use std::os::fd::AsFd as _;
+    let output = std::io::stdout();
+    // Errors and hang-ups are reported without being asked for.
+    let mut watched = [PollFd::new(output.as_fd(), PollFlags::empty())];
+    while poll(&mut watched, PollTimeout::NONE) == Err(nix::errno::Errno::EINTR) {}
+}

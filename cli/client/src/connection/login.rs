@@ -1,0 +1,207 @@
+//! How `ssh` is run: all calls for one machine share a login, and none outlives this process.
+//!
+//! The login is OpenSSH's control master. It ends by itself a little after its last use, so commands in a row share it
+//! too. See docs/reference/client.md.
+
+use super::config;
+use nix::sys::signal::{SigSet, Signal};
+use sha2::{Digest as _, Sha256};
+use shoal_model::error::printable;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::{Child, Command};
+
+/// The exit code of `ssh` for its own errors.
+const EXIT_SSH: i32 = 255;
+/// The user may have to type a passphrase.
+pub(crate) const LOGIN_MAX: Duration = Duration::from_secs(300);
+/// The least time between two attempts to log in. `ufw limit` locks out who connects six times in 30 s.
+pub(crate) const LOGIN_PAUSE: Duration = Duration::from_secs(7);
+/// Longer than the 30 s in which `ufw limit` counts, so that no pace of commands adds up.
+const PERSIST_SECONDS: u32 = 35;
+const PERSIST_VARIABLE: &str = "SHOAL_SSH_PERSIST";
+/// Only the end of a longer output is kept.
+const OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// Enough for the whole warning about a changed host key.
+const ERROR_LINES_MAX: usize = 20;
+const LINE_CHARS_MAX: usize = 1_000;
+
+const OPTIONS: [&str; 9] = [
+    "-T",
+    // No agent, display or Kerberos ticket is forwarded: a worker could log in to the managers with them.
+    "-a",
+    "-x",
+    "-k",
+    "-oClearAllForwardings=yes",
+    "-oConnectTimeout=15",
+    // A line counts as dead after 15 to 20 s of silence. Less would end a terminal or a build at every change of Wi-Fi.
+    "-oServerAliveInterval=5",
+    "-oServerAliveCountMax=3",
+    "-oControlMaster=auto",
+];
+
+/// The way into one machine. Equal values share their login, also between processes.
+#[derive(Clone)]
+pub(crate) struct Login {
+    /// The last arguments of `ssh` before the command.
+    place: Vec<String>,
+    /// `ssh` asks nothing, and refuses a host whose key it does not know.
+    pub(super) is_unattended: bool,
+}
+
+impl Login {
+    /// `place` holds the flags for user and port, `--`, and the host.
+    pub(crate) const fn new(place: Vec<String>) -> Self {
+        Self { place, is_unattended: false }
+    }
+
+    /// The `ssh` that runs a command line of the user's login shell.
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut ssh = self.ssh();
+        ssh.args(&self.place).arg(line);
+        ssh
+    }
+
+    /// Makes the next command log in anew. What runs already goes on. Returns whether there was a login.
+    /// It blocks for a moment, but needs no answer from the machine.
+    pub(crate) fn retire(&self) -> bool {
+        let mut ssh = self.ssh();
+        ssh.arg("-Ostop").args(&self.place);
+        ssh.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        ssh.as_std_mut().status().is_ok_and(|status| status.success())
+    }
+
+    fn ssh(&self) -> Command {
+        let chosen = config::variable(PERSIST_VARIABLE).and_then(|text| text.parse::<u32>().ok());
+        // For `ssh`, 0 means for ever.
+        let seconds = chosen.unwrap_or(PERSIST_SECONDS).max(1);
+        let mut ssh = Command::new("ssh");
+        ssh.args(OPTIONS).arg(format!("-oControlPersist={seconds}"));
+        ssh.arg(format!("-oControlPath={}", control_path().as_deref().unwrap_or("none")));
+        if self.is_unattended {
+            ssh.args(["-oBatchMode=yes", "-oStrictHostKeyChecking=yes"]);
+        }
+        ssh
+    }
+}
+
+/// The pattern for the sockets of logins. `None` if there is no directory that is closed to other users.
+fn control_path() -> Option<String> {
+    let user = nix::unistd::geteuid().as_raw();
+    // Not in $TMPDIR, which on macOS is too long for the path of a socket.
+    let dir = format!("/tmp/shoal-ssh-{user}");
+    // Whoever has made it, the checks below decide.
+    drop(std::fs::DirBuilder::new().mode(0o700).create(&dir));
+    let found = std::fs::symlink_metadata(&dir).ok()?;
+    if !found.is_dir() || found.uid() != user || found.mode() & 0o077 != 0 {
+        return None;
+    }
+    // A job with another agent or another `ssh` must not get in by this one's login.
+    let mut setting = Sha256::new();
+    for name in ["HOME", "PATH", "SSH_AUTH_SOCK", "DOCKER_CONFIG"] {
+        setting.update(std::env::var_os(name).as_deref().map_or(&[][..], OsStr::as_encoded_bytes));
+        setting.update([0]);
+    }
+    Some(format!("{dir}/{}-%C", hex::encode(&setting.finalize()[..4])))
+}
+
+/// A process that is ended when this value is dropped, or when this process dies in any way.
+pub(crate) struct Tethered {
+    pub(crate) child: Child,
+    /// A shell that waits for the end of a pipe from this process. macOS has no signal for a parent's death.
+    guard: Child,
+}
+
+impl Tethered {
+    pub(crate) fn spawn(mut command: Command) -> io::Result<Self> {
+        // Ctrl-C reaches all processes of the terminal, but `run` needs its connection to pass the signal on.
+        let interrupt = SigSet::from(Signal::SIGINT);
+        // SAFETY: pthread_sigmask(3) may be called between fork and exec.
+        unsafe { command.pre_exec(move || Ok(interrupt.thread_block()?)) };
+        let mut child = command.spawn()?;
+        let id = child.id().ok_or(io::ErrorKind::NotFound)?;
+        let mut guard = Command::new("/bin/sh");
+        guard.arg("-c").arg(format!("read -r line; kill {id}")).process_group(0);
+        match guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
+            Ok(guard) => Ok(Self { child, guard }),
+            Err(err) => child.start_kill().and(Err(err)),
+        }
+    }
+
+    pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
+        let status = self.child.wait().await?;
+        // From now on, the id may become another process's.
+        drop(self.guard.start_kill());
+        Ok(status)
+    }
+}
+
+/// Whether `ssh` itself has failed, and not the command that it ran.
+pub(crate) fn is_ssh_failure(status: ExitStatus) -> bool {
+    status.code().is_none_or(|code| code == EXIT_SSH)
+}
+
+/// Reads a stream to its end, and keeps its last bytes. It may be cancelled and called again.
+pub(crate) async fn read_tail(stream: &mut Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+    let Some(stream) = stream else { return };
+    let mut buffer = vec![0; 8 << 10];
+    while let Ok(count @ 1..) = stream.read(&mut buffer).await {
+        kept.extend_from_slice(&buffer[..count]);
+        kept.drain(..kept.len().saturating_sub(OUTPUT_BYTES_MAX));
+    }
+}
+
+/// The end of what `ssh` or its command has said, safe for a terminal.
+pub(crate) fn last_lines(said: &[u8]) -> String {
+    let text = String::from_utf8_lossy(said);
+    let lines: Vec<_> = text.lines().collect();
+    let last = lines.iter().skip(lines.len().saturating_sub(ERROR_LINES_MAX));
+    let shown = last.map(|line| {
+        let indent = line.bytes().take(LINE_CHARS_MAX).take_while(|byte| *byte == b' ').count();
+        " ".repeat(indent) + &printable(line, LINE_CHARS_MAX)
+    });
+    shown.collect::<Vec<_>>().join("\n")
+}
+
+/// Like [`last_lines`], for a login that has failed.
+pub(crate) fn login_failure(said: &[u8]) -> String {
+    let text = last_lines(said);
+    if !text.ends_with("Connection refused") {
+        return text;
+    }
+    format!(
+        "{text}\nEither no sshd runs there, or a firewall limits logins: `ufw limit` opens again after 30 s without one."
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_process_ends_with_its_tether() {
+        let mut sleep = Command::new("sleep");
+        sleep.arg("600").stdout(Stdio::piped());
+        let mut process = Tethered::spawn(sleep).unwrap();
+        let mut output = process.child.stdout.take();
+        drop(process);
+        let mut kept = Vec::new();
+        let ended = read_tail(&mut output, &mut kept);
+        tokio::time::timeout(Duration::from_secs(60), ended).await.unwrap();
+    }
+
+    #[test]
+    fn the_socket_of_a_login_fits_the_limit_of_macos() {
+        // `ssh` puts 40 characters in the place of `%C`, and adds 17 while it makes the socket.
+        assert!(control_path().unwrap().len() - 2 + 40 + 17 < 104);
+    }
+
+    #[test]
+    fn a_machine_cannot_command_the_terminal() {
+        assert_eq!(last_lines(b"one\x1b[2J\r\n  two\n"), "one [2J\n  two");
+    }
+}

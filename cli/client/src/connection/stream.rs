@@ -1,0 +1,22 @@
+//! What every way to a daemon gives: bytes in both directions.
+
+use std::error::Error;
+use std::io;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A connection to a daemon. A shutdown ends only the writing.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Why a stream that was opened without waiting leads nowhere. Nothing that was written to it has reached a daemon.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Unreached(pub(super) String);
+
+impl Unreached {
+    /// Looks among the causes of `error`.
+    pub(super) fn behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
+        std::iter::successors(Some(error), |&error| error.source())
+            .find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<Self>())
+    }
+}
