@@ -30,6 +30,7 @@ mod docker;
 mod doctor;
 mod escape;
 mod failover;
+mod far_client;
 mod files;
 mod flags;
 mod floating;

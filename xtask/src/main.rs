@@ -66,6 +66,9 @@ usage: cargo xtask COMMAND
   bench dashboard  the dashboard in Chromium, with 10,000 tasks and with 5,000 lines of log a second
   bench proxy [ROUNDS]
                    the HTTPS proxy beside Caddy, Traefik and HAProxy (installs them)
+  bench trips [PATH]
+                   round trips, bytes and times of a client over ssh with 100 ms, beside Docker's client and another
+                   build of shoal (needs sshd)
   bench volumes [PERCENT] [PART…]
                    the table of volumes: pauses, moves and copies, at this share of its sizes (installs rsync)
   bench build [COMMIT…]
@@ -199,7 +202,8 @@ fn main() -> ExitCode {
         ["bench", "build", commits @ ..] => build_times::measure(commits),
         ["bench", "dashboard"] => web::bench(),
         ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
-        ["bench", "volumes", args @ ..] => bench_volumes(args),
+        ["bench", "volumes", args @ ..] => bench_script("volumes", &[("rsync", "rsync")], args),
+        ["bench", "trips", args @ ..] => bench_script("trips", &[("python3", "python3")], args),
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),
@@ -429,13 +433,13 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
     run(&mut command)
 }
 
-/// Runs `benches/volumes.sh` with the `dist` profile.
-fn bench_volumes(args: &[&str]) -> Result<()> {
+/// Runs `benches/NAME.sh` with the `dist` profile.
+fn bench_script(name: &str, packages: &[(&str, &str)], args: &[&str]) -> Result<()> {
     require_root()?;
-    install_packages(&[("rsync", "rsync")])?;
+    install_packages(packages)?;
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
-    run(Command::new(root().join("benches/volumes.sh")).arg(shoal).args(args))
+    run(Command::new(root().join(format!("benches/{name}.sh"))).arg(shoal).args(args))
 }
 
 /// Builds the product and the program that makes the guest, and runs that.
