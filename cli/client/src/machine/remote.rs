@@ -16,6 +16,7 @@ use shoal_model::NodeId;
 use shoal_transport::PeerIdentity;
 use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::docker::system::SwarmInfo;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub(super) struct Machine {
     /// At the time of the login.
     pub(super) facts: Facts,
     ssh: Ssh,
+    /// Kept, so that all requests share one session.
+    client: OnceLock<Client>,
 }
 
 #[derive(Default)]
@@ -59,7 +62,8 @@ pub(super) struct Facts {
 impl Machine {
     pub(super) async fn connect(destination: &Destination, name: &str) -> Result<Self> {
         let ssh = Ssh::connect(destination).await?;
-        let mut machine = Self { name: name.to_owned(), facts: Facts::default(), ssh };
+        let mut machine =
+            Self { name: name.to_owned(), facts: Facts::default(), ssh, client: OnceLock::new() };
         let [unit, other_unit] = PACKAGE_UNITS;
         let script = format!(
             "echo architecture $(uname -m); \
@@ -114,7 +118,7 @@ impl Machine {
     /// The machine's daemon. Requests travel inside the connection, so a token or a key is in no command line.
     pub(super) fn client(&self) -> Result<Client> {
         let relay = self.as_root(&format!("exec {SHOAL} system dial-stdio"))?;
-        Ok(Client::untrusted(self.ssh.dialer(&relay)))
+        Ok(self.client.get_or_init(|| Client::untrusted(self.ssh.dialer(&relay))).clone())
     }
 
     /// The daemon's place in a cluster, once it has ended a start or a join that is under way.
