@@ -8,7 +8,8 @@
 //!
 //! * `args` defines what can be typed, `spec` turns flags into the API's objects, `commands` makes the requests, and
 //!   `render` turns the answers into text.
-//! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it.
+//! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it. Over ssh, all connections
+//!   to a machine share one login and one session.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
 //! * `archive` packs and unpacks the user's files.
 //! * `doctor` checks a daemon and its cluster without changing them. See docs/reference/doctor.md.

@@ -144,25 +144,30 @@ def only_the_page_gets_in(page):
     page.json("DELETE", "/api/services/shop_web", status=403, Origin=None)
 
 
+def connections():
+    """Counts the open files of the only relay. Each connection to the daemon is one."""
+    (pid,) = logins()
+    return len(os.listdir(f"/proc/{pid}/fd"))
+
+
 def connections_are_reused(page):
-    before = logins()
+    page.json("GET", "/api/v1.51/nodes")
+    before = connections()
     for _ in range(20):
         equal(len(page.json("GET", "/api/v1.51/nodes")), 2)
-    assert len(logins() - before) <= 1
+    assert connections() <= before + 1
 
 
-def silent_streams_end_with_their_socket(page):
-    def running():
-        return sum(os.path.exists(f"/proc/{pid}") for pid in logins())
-
-    before = running()
-    streams = [Socket(page, "/api/containers/plain/logs?stdout=1&follow=1") for _ in range(before + 1)]
+def silent_streams_share_a_session_and_end_with_their_socket(page):
+    before = connections()
+    streams = [Socket(page, "/api/containers/plain/logs?stdout=1&follow=1") for _ in range(30)]
     for stream in streams:
         equal(stream.notice(), {"Type": "open"})
-    assert running() > before
+    assert connections() > before
+    equal(len(page.json("GET", "/api/v1.51/nodes")), 2)
     for stream in streams:
         stream.close()
-    soon(lambda: running() == 0, "`ssh` still runs")
+    soon(lambda: connections() <= before + 1, "the daemon still serves the streams")
 
 
 def secrets_stay_away(page):
@@ -278,7 +283,7 @@ def a_daemon_that_ignores_the_limit_gets_no_request():
 with ui("ssh://far") as page:
     only_the_page_gets_in(page)
     connections_are_reused(page)
-    silent_streams_end_with_their_socket(page)
+    silent_streams_share_a_session_and_end_with_their_socket(page)
     secrets_stay_away(page)
     streams_flow_and_end(page)
     stacks_are_edited(page)

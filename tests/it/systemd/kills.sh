@@ -43,6 +43,3 @@ killed rm m1
 eventually is_clean 1
 prints $'map[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' shoal node inspect --format '{{.Spec.Labels}}' m2 m3
 prints $'m2 Ready\nm3 Ready' shoal node ls --format '{{.Hostname}} {{.Status}}'
-
-# A killed command leaves the empty directories of its ssh sockets.
-rmdir /tmp/shoal-ssh-* 2>/dev/null || true
