@@ -16,7 +16,7 @@ use shoal_engine::{
     ErrorKind, EventFilter, Fencing, HostConfig, ListFilter, LogConfig, Owner, PortBinding,
     RemoveOptions, ResourceLimits, TerminalSize, WaitCondition,
 };
-use shoal_image::{Progress, RegistryAuth};
+use shoal_image::{Progress, RegistryAuth, machine_platform};
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
 use shoal_model::probe::{Check, ProbeKind};
@@ -24,7 +24,7 @@ use shoal_model::reach::TASK_ID_LABEL;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
-use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
+use shoal_model::spec::{ContainerSpec, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -149,7 +149,7 @@ impl EngineRuntime {
             }
         }
         let (progress, mut events) = mpsc::channel(PROGRESS_EVENTS_MAX);
-        let pull = self.engine.image_pull(image, Platform::of_this_binary(), auth, progress);
+        let pull = self.engine.image_pull(image, machine_platform(), auth, progress);
         let drain = async {
             let mut by_layer = BTreeMap::new();
             while let Some(event) = events.recv().await {

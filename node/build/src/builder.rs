@@ -17,7 +17,7 @@ use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_dockerfile::Finding;
 use shoal_engine::EngineHandle;
-use shoal_image::{Digest, sorted_json};
+use shoal_image::{Digest, machine_platform, sorted_json};
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 use std::sync::{Arc, OnceLock};
@@ -60,7 +60,7 @@ impl Build {
         }
         let first = options.platform.clone();
         let mut more = Vec::new();
-        let mut all = vec![first.clone().unwrap_or_else(Platform::of_this_binary)];
+        let mut all = vec![first.clone().unwrap_or_else(machine_platform)];
         all.extend_from_slice(&options.more_platforms);
         options.form.check(&all).map_err(invalid)?;
         let asks = options.args.get("BUILDKIT_MULTI_PLATFORM");

@@ -16,7 +16,7 @@ use crate::workspace::Workspace;
 use serde_json::Value;
 use shoal_engine::{EngineError, EngineHandle};
 use shoal_image::LAYOUT_SCHEME;
-use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role};
+use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, machine_platform};
 use shoal_image::{ProgressSink, machine_of, platform_of};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
@@ -144,7 +144,7 @@ impl Job<'_> {
                 return self.stored_image(other, platform, step).await;
             }
             Some((_, NamedContext::Built(images))) => {
-                let wanted = platform.unwrap_or_else(Platform::of_this_binary);
+                let wanted = platform.unwrap_or_else(machine_platform);
                 let image = match images.as_slice() {
                     [only] => Some(only),
                     all => all
@@ -177,7 +177,7 @@ impl Job<'_> {
         step: usize,
     ) -> Result<Image> {
         if name == "scratch" {
-            let machine = machine_of(&platform.unwrap_or_else(Platform::of_this_binary));
+            let machine = machine_of(&platform.unwrap_or_else(machine_platform));
             return self.create(machine, &[], None, Role::Step).await;
         }
         if let Ok(reference) = Reference::parse(name) {
@@ -211,7 +211,7 @@ impl Job<'_> {
                 }
                 match admitted {
                     Some(image) => image,
-                    None if !self.options.is_classic && wanted != Platform::of_this_binary() => {
+                    None if !self.options.is_classic && wanted != machine_platform() => {
                         return Box::pin(self.fetch_unnamed(name, wanted, step)).await;
                     }
                     None => self.pull(name, wanted, step).await?,

@@ -5,7 +5,7 @@ use crate::options::BuildOptions;
 use shoal_dockerfile::{
     CheckOptions, Dockerfile, Instruction, InstructionError, Keyword, Scope, SyntaxError, Variables,
 };
-use shoal_model::spec::Platform;
+use shoal_image::machine_platform;
 use std::ops::Range;
 
 /// Build arguments that reach every RUN without an ARG, in either case. They are in no cache key and no history.
@@ -225,7 +225,7 @@ fn is_stage_name(name: &str) -> bool {
 
 /// The global arguments that need no ARG. The client's values replace them.
 pub(crate) fn predefined(options: &BuildOptions, instructions: &[Instruction]) -> Variables {
-    let own = Platform::of_this_binary();
+    let own = machine_platform();
     let mut variables = Variables::new();
     for (prefix, platform) in
         [("BUILD", &own), ("TARGET", options.platform.as_ref().unwrap_or(&own))]

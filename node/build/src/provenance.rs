@@ -7,9 +7,8 @@ use crate::options::{AttestFields, BuildOptions};
 use crate::plan::is_proxy_arg;
 use crate::source_info::SourceInfo;
 use serde::Serialize;
-use shoal_image::{Attestation, sorted_json};
+use shoal_image::{Attestation, machine_platform, sorted_json};
 use shoal_model::Timestamp;
-use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 
 const SLSA: &str = "https://slsa.dev/provenance/v1";
@@ -50,7 +49,7 @@ pub(crate) fn provenance(job: &Job<'_>, fields: &AttestFields, start: &Start) ->
                 request,
             },
             internal_parameters: InternalParameters {
-                builder_platform: Platform::of_this_binary().to_string(),
+                builder_platform: machine_platform().to_string(),
             },
             resolved_dependencies: job.options.attest.materials.take(),
         },

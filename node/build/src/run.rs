@@ -12,9 +12,9 @@ use crate::workspace::remove_container;
 use shoal_dockerfile::{Instruction, Scope};
 use shoal_engine::{AttachOptions, ContainerConfig, EngineError, NetworkMode, WaitCondition};
 use shoal_image::Role;
+use shoal_image::machine_platform;
 use shoal_model::ContainerId;
 use shoal_model::error::chain;
-use shoal_model::spec::Platform;
 
 /// The end of a failed command's output that its error repeats.
 const TAIL_BYTES_MAX: usize = 2048;
@@ -208,7 +208,7 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
         let reason = chain(&err);
         let has_wrong_format =
             matches!(err, EngineError::Start { errno: Some(nix::libc::ENOEXEC), .. });
-        if Platform::of_this_binary().admits(&platform) || !has_wrong_format {
+        if machine_platform().admits(&platform) || !has_wrong_format {
             return Err(err.into());
         }
         return Err(invalid(format!(

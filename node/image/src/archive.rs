@@ -9,6 +9,7 @@ use crate::feed::{ChunkReader, feed_archive};
 use crate::image::LoadedImage;
 use crate::index::{ImageRecord, Origin};
 use crate::layer::LayerError;
+use crate::machine::machine_platform;
 use crate::manifest::{
     Descriptor, Document, ImageIndex, Manifest, ManifestError, ParsedConfig, descriptor, layers_of,
     synthesise,
@@ -382,7 +383,7 @@ impl Spool {
         image: &mut Found,
         listed: &[Listed],
     ) -> Result<(), LoadError> {
-        let own = Platform::of_this_binary();
+        let own = machine_platform();
         let manifest = sha256(&image.manifest_bytes);
         let both = listed.iter().find(|one| {
             one.has(&manifest)
@@ -559,7 +560,7 @@ fn to_unpack<'a>(
     index: &'a ImageIndex,
     wanted: &[Platform],
 ) -> Result<&'a Descriptor, ManifestError> {
-    let own = Platform::of_this_binary();
+    let own = machine_platform();
     match wanted {
         [] => index.select(&own).or_else(|err| index.manifests.first().ok_or(err)),
         [first, ..] => {

@@ -8,6 +8,7 @@ use crate::content::ContentError;
 use crate::create::{CreateError, Role, oci_type};
 use crate::image::Image;
 use crate::index::{ImageRecord, Origin};
+use crate::machine::machine_platform;
 use crate::manifest::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageIndex, Manifest, OCI_CONFIG, OCI_INDEX,
     OCI_MANIFEST, descriptor,
@@ -161,7 +162,7 @@ impl Assembly {
         let mut kept = Vec::new();
         let mut own = None;
         let platforms: Vec<_> = images.iter().map(Image::platform).collect();
-        let runnable = runnable(&platforms, &Platform::of_this_binary());
+        let runnable = runnable(&platforms, &machine_platform());
         for (at, image) in images.iter().enumerate() {
             let (id, record, entry) = self.manifest(image, &mark)?;
             entries.push(entry);

@@ -6,6 +6,7 @@ use crate::feed::feed_archive;
 use crate::image::{Image, Layer, machine_of};
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{LayerError, LayerJob, Source, stage_layer};
+use crate::machine::machine_platform;
 use crate::manifest::{ManifestError, ParsedConfig, RootFs, descriptor, synthesise};
 use crate::snapshot::{chain_ids, rechain};
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError, layer_names};
@@ -92,7 +93,7 @@ impl ImageStore {
         let change = move || settings.change(&changes).map(|()| settings);
         let settings = shoal_spawn::spawn_blocking(change).await??;
         let now = Timestamp::from(std::time::SystemTime::now()).rfc3339();
-        let platform = import.platform.unwrap_or_else(Platform::of_this_binary);
+        let platform = import.platform.unwrap_or_else(machine_platform);
         let line = HistoryLine {
             created: Some(now.clone()),
             comment: Some(import.message),

@@ -40,6 +40,7 @@ mod feed;
 mod image;
 mod index;
 mod layer;
+mod machine;
 mod manifest;
 mod progress;
 mod pull;
@@ -70,6 +71,7 @@ pub use image::{DockerConfig, Healthcheck, Image, Layer, LoadedImage, Removed, R
 pub use image::{machine_of, platform_of};
 pub use index::IndexError;
 pub use layer::LayerError;
+pub use machine::machine_platform;
 pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
 pub use progress::{LayerState, PROGRESS_EVENTS_MAX, Progress, ProgressSink};
 pub use pull::PullError;

@@ -1,6 +1,7 @@
 //! Manifests, indexes and configurations as registries and archives have them: the fields that matter here.
 
 use crate::image::{DockerConfig, Layer};
+use crate::machine::machine_platform;
 use crate::snapshot::chain_ids;
 use oci_spec::image::ImageConfiguration;
 use serde::{Deserialize, Serialize};
@@ -180,7 +181,7 @@ impl Document {
 
 /// Fills the empty fields of `wanted` with this machine's.
 pub(crate) fn complete(wanted: &Platform) -> Platform {
-    let host = Platform::of_this_binary();
+    let host = machine_platform();
     let or = |text: &String, default: String| {
         if text.is_empty() { default } else { text.clone() }
     };
@@ -310,7 +311,7 @@ impl ParsedConfig {
 /// Fills in what OCI requires and Docker does not.
 fn with_defaults(config: serde_json::Map<String, Value>) -> Value {
     let mut config = Value::Object(config);
-    let host = Platform::of_this_binary();
+    let host = machine_platform();
     for (key, default) in [("os", host.os), ("architecture", host.architecture)] {
         if config[key].is_null() || config[key] == "" {
             config[key] = default.into();

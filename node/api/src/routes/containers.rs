@@ -14,6 +14,7 @@ use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
 use shoal_engine::{RemoveOptions, TerminalSize, WaitCondition};
+use shoal_image::machine_platform;
 use shoal_model::spec::Platform;
 use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
 use shoal_wire::docker::host::HostConfig;
@@ -70,7 +71,7 @@ async fn create(
 fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<Option<String>> {
     let found = api.engine.image_inspect(name)?.platform();
     let is_wanted = wanted.is_some();
-    let wanted = wanted.unwrap_or_else(Platform::of_this_binary);
+    let wanted = wanted.unwrap_or_else(machine_platform);
     match wanted {
         platform if platform.admits(&found) => Ok(None),
         platform if is_wanted => Err(ApiError::not_found(format!(

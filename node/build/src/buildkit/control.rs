@@ -15,6 +15,7 @@ use shoal_buildkit::proto::control::{
     UpdateBuildHistoryResponse,
 };
 use shoal_buildkit::proto::pb;
+use shoal_image::machine_platform;
 use shoal_model::spec::Platform;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -188,7 +189,7 @@ async fn update_history(
 }
 
 fn worker(service: &Service) -> WorkerRecord {
-    let Platform { os, architecture } = Platform::of_this_binary();
+    let Platform { os, architecture } = machine_platform();
     let bridge = service.engine.network_find("bridge").ok().flatten();
     let own = bridge.and_then(|bridge| bridge.pools.iter().find_map(|pool| pool.gateway));
     let gateway = service.engine.options().network.host_gateway_ips.first().copied().or(own);

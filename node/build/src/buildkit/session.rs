@@ -19,7 +19,7 @@ use shoal_buildkit::proto::pb;
 use shoal_buildkit::proto::policy::{CheckRequest, CheckResponse, PolicyAction};
 use shoal_buildkit::proto::secrets::{GetSecretRequest, GetSecretResponse};
 use shoal_buildkit::proto::ssh::{CheckAgentRequest, CheckAgentResponse};
-use shoal_image::{Blob, Digest, Image, ImageStore, RegistryAuth};
+use shoal_image::{Blob, Digest, Image, ImageStore, RegistryAuth, machine_platform};
 use shoal_model::spec::Platform;
 use shoal_tree::tar_stream;
 use std::io;
@@ -99,7 +99,7 @@ impl Client for Session {
             let name = source.identifier.clone();
             let all = self.job.request.attributes.get("platform");
             let wanted = all.and_then(|text| text.split(',').next()?.parse::<Platform>().ok());
-            let wanted = wanted.unwrap_or_else(Platform::of_this_binary);
+            let wanted = wanted.unwrap_or_else(machine_platform);
             let (architecture, variant) = wanted.parts();
             let platform = pb::Platform {
                 architecture: architecture.to_owned(),

@@ -170,11 +170,11 @@ async fn follow_bulk_port(member: Arc<Member>) {
 
 /// The node's description without its network part.
 async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> NodeDescription {
-    let architecture = shoal_model::platform::oci_architecture(std::env::consts::ARCH);
+    let platform = shoal_image::machine_platform();
     NodeDescription {
         hostname: node.options.hostname.clone(),
-        os: std::env::consts::OS.to_owned(),
-        architecture: architecture.to_owned(),
+        os: platform.os,
+        architecture: platform.architecture,
         resources: node.machine.resources().await,
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
         engine_labels: pairs(&node.options.engine_labels).collect(),

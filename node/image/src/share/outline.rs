@@ -1,6 +1,7 @@
 //! The documents of an image, read from wherever they came.
 
 use crate::image::Layer;
+use crate::machine::machine_platform;
 use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, layers_of};
 use crate::pull::{INDEX_DEPTH_MAX, PullError};
 use crate::registry::{Registry, RegistryAuth, RegistryError};
@@ -9,7 +10,6 @@ use bytes::Bytes;
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
 use shoal_model::reference::Reference;
-use shoal_model::spec::Platform;
 use std::io;
 use tokio::sync::mpsc;
 
@@ -56,7 +56,7 @@ impl Outline {
 fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Reading, ManifestError> {
     let at_hand: Vec<_> = documents.iter().map(|bytes| (sha256(bytes), bytes)).collect();
     let find = |digest: &Digest| at_hand.iter().find(|(own, _)| own == digest).map(|it| it.1);
-    let machine = Platform::of_this_binary();
+    let machine = machine_platform();
     let mut next = top.clone();
     let mut chain = Vec::new();
     for _ in 0..INDEX_DEPTH_MAX {
