@@ -2,6 +2,7 @@
 //!
 //! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
 
+use crate::codec::Added;
 use crate::digest::Digest;
 use crate::node::KeyDigest;
 use crate::reference::Reference;
@@ -20,6 +21,9 @@ pub const HOLDINGS_MAX: usize = 4096;
 
 /// Maximum number of names, and of digests, that are announced for one image.
 pub const NAMES_PER_IMAGE_MAX: usize = 32;
+
+/// Maximum number of platforms that are announced for one image.
+pub const PLATFORMS_PER_IMAGE_MAX: usize = 32;
 
 /// A node that has got nothing for this long is starved, and may be sent to the registry.
 pub const STARVED_AFTER_MS: u64 = 5_000;
@@ -59,6 +63,9 @@ pub enum ImageRequest {
     /// A manager asks whether no registry has this image. The answer is an `Option<bool>`, which is `None` if no node
     /// has it.
     IsHomeMade(Digest),
+    /// A manager asks for the architectures of the nodes. The answer is a `BTreeSet<String>`. A leader below level 9
+    /// gives none.
+    Architectures,
 }
 
 /// An image on a node.
@@ -77,6 +84,9 @@ pub struct HeldImage {
     pub named_at: Vec<Timestamp>,
     /// For an image with a tag, a digest of its layers and settings. Two imports of one archive have the same.
     pub essence: Option<Digest>,
+    /// Set if the node can also pass the image on for other architectures than that of `pin`.
+    #[serde(default, with = "Added::<9, 580>")]
+    pub index: Option<IndexPin>,
 }
 
 impl HeldImage {
@@ -101,6 +111,23 @@ pub struct Pin {
     pub platform: Platform,
 }
 
+/// The index of an image for several architectures.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexPin {
+    pub digest: Digest,
+    pub media_type: String,
+    pub bytes: u64,
+    /// One for each architecture that is at hand, and at most [`PLATFORMS_PER_IMAGE_MAX`].
+    pub manifests: Vec<Pin>,
+}
+
+impl IndexPin {
+    /// Whether the image is at hand for this platform.
+    pub fn has(&self, platform: &Platform) -> bool {
+        self.manifests.iter().any(|manifest| manifest.platform == *platform)
+    }
+}
+
 /// How a name came to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provenance {
@@ -123,6 +150,9 @@ pub struct NameClaims {
     pub newest: Timestamp,
     /// The [`HeldImage::essence`] of the only claim.
     pub essence: Option<Digest>,
+    /// The [`HeldImage::index`] of the first claim.
+    #[serde(default, with = "Added::<9, 581>")]
+    pub index: Option<IndexPin>,
 }
 
 /// The weight of a claim to a name, the strongest first.

@@ -139,6 +139,7 @@ impl Claim for ImageRequest {
             Self::Resolve(_)
             | Self::Release(_)
             | Self::Builders
+            | Self::Architectures
             | Self::SecondCopy(_)
             | Self::IsHomeMade(_) => self,
         })

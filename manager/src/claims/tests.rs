@@ -31,6 +31,7 @@ fn holding() -> HeldImage {
         borrowed: false,
         named_at: vec![Timestamp(1); 2],
         essence: None,
+        index: None,
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::rules::volumes::rehearsal;
 use crate::store::{State, role_now};
 use shoal_model::digest::Digest;
-use shoal_model::images::{BUILDER_LABEL, HeldImage};
+use shoal_model::images::{HeldImage, PLATFORMS_PER_IMAGE_MAX};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeRole};
 use std::collections::BTreeMap;
@@ -13,7 +13,8 @@ use std::sync::Arc;
 pub(super) struct Catalogue {
     /// Each node's images, with the ticket of the stream that brought the list.
     lists: BTreeMap<NodeId, (u128, Vec<Arc<HeldImage>>)>,
-    holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<HeldImage>>>,
+    /// Under each digest, what each node has of it: one entry for each platform.
+    holders: BTreeMap<Digest, BTreeMap<NodeId, Vec<Arc<HeldImage>>>>,
 }
 
 impl Catalogue {
@@ -21,9 +22,14 @@ impl Catalogue {
     pub(super) fn put(&mut self, node: NodeId, ticket: u128, list: Vec<HeldImage>) {
         self.remove(node);
         let list: Vec<_> = list.into_iter().map(Arc::new).collect();
-        for held in &list {
+        for held in list.iter().flat_map(each_platform) {
             for digest in held.digests() {
-                self.holders.entry(digest.clone()).or_default().insert(node, Arc::clone(held));
+                let known =
+                    self.holders.entry(digest.clone()).or_default().entry(node).or_default();
+                known.retain(|other| other.pin.platform != held.pin.platform);
+                // A node that lies must not make this list long.
+                known.truncate(PLATFORMS_PER_IMAGE_MAX - 1);
+                known.push(Arc::clone(&held));
             }
         }
         self.lists.insert(node, (ticket, list));
@@ -38,6 +44,7 @@ impl Catalogue {
 
     fn remove(&mut self, node: NodeId) {
         let (_, list) = self.lists.remove(&node).unwrap_or_default();
+        let list: Vec<_> = list.iter().flat_map(each_platform).collect();
         for digest in list.iter().flat_map(|held| held.digests()) {
             if let Some(holders) = self.holders.get_mut(digest) {
                 holders.remove(&node);
@@ -56,10 +63,30 @@ impl Catalogue {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
-    /// Returns the nodes that have the image, in the order of their ids.
+    /// Returns the nodes that have the image, in the order of their ids. A node comes once for each platform of an index.
     pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &HeldImage)> {
-        self.holders.get(image).into_iter().flatten().map(|(node, held)| (*node, &**held))
+        let nodes = self.holders.get(image).into_iter().flatten();
+        nodes.flat_map(|(node, all)| all.iter().map(move |held| (*node, &**held)))
     }
+}
+
+/// The image, and each other platform that it keeps as an image of its own.
+fn each_platform(held: &Arc<HeldImage>) -> Vec<Arc<HeldImage>> {
+    let mut all = vec![Arc::clone(held)];
+    let Some(index) = &held.index else { return all };
+    for pin in index.manifests.iter().filter(|pin| pin.platform != held.pin.platform) {
+        all.push(Arc::new(HeldImage {
+            pin: pin.clone(),
+            aliases: vec![index.digest.clone()],
+            names: held.names.clone(),
+            home_made: held.home_made,
+            borrowed: held.borrowed,
+            named_at: Vec::new(),
+            essence: None,
+            index: None,
+        }));
+    }
+    all
 }
 
 pub(super) fn is_manager(state: &State, node: NodeId) -> bool {
@@ -68,8 +95,7 @@ pub(super) fn is_manager(state: &State, node: NodeId) -> bool {
 
 /// Whether the node is a manager or a builder.
 pub(super) fn is_trusted(state: &State, node: NodeId) -> bool {
-    is_manager(state, node)
-        || state.node(node).is_some_and(|node| node.spec.labels.contains_key(BUILDER_LABEL))
+    state.node(node).is_some_and(|node| node.is_builder())
 }
 
 /// Returns the node's architecture, or an empty text if the node has not described itself.

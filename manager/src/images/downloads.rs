@@ -97,7 +97,10 @@ impl Downloads {
         let download = self.downloads.entry(key).or_default();
         download.expire(now_ms);
         let holders = catalogue.holders(&want.image);
-        let holders = holders.filter(|(_, held)| held.pin.platform.architecture == machine);
+        // A manifest names its blobs whoever asks. The node itself refuses to run a foreign one, and says why.
+        let holders = holders.filter(|(_, held)| {
+            held.pin.digest == want.image || held.pin.platform.architecture == machine
+        });
         let holders =
             holders.filter(|(_, held)| by_digest || held.names.iter().any(|it| it.0 == want.name));
         let mut others: BTreeMap<_, _> =

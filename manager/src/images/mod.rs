@@ -27,6 +27,7 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, ServiceId};
 use shoal_transport::{RpcStream, StreamError};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -92,6 +93,7 @@ impl Tracker {
             ImageRequest::IsHomeMade(image) => {
                 stream.reply(&self.is_home_made(caller, &image).await).await
             }
+            ImageRequest::Architectures => stream.reply(&self.architectures(caller)).await,
             ImageRequest::Release(image) => {
                 let released = self.with(|term, state, now_ms| {
                     require_sharing(state)?;
@@ -160,6 +162,13 @@ impl Tracker {
         let state = self.context.store.view();
         require(state.node(caller).is_some())?;
         Ok(needs::needs(&state, caller, held.iter()))
+    }
+
+    fn architectures(&self, caller: NodeId) -> Result<BTreeSet<String>, RpcError> {
+        self.with(|_, state, _| {
+            require(catalogue::is_manager(state, caller))?;
+            Ok(state.nodes().filter_map(|node| Some(node.platform()?.architecture)).collect())
+        })
     }
 
     fn second_copy(&self, caller: NodeId, id: ServiceId) -> Result<SecondCopy, RpcError> {

@@ -2,7 +2,10 @@
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted};
 use crate::store::State;
-use shoal_model::images::{HeldImage, MANAGERS_ONLY_LABEL, NameClaims, Pin, Provenance, Rank};
+use shoal_model::digest::Digest;
+use shoal_model::images::{
+    HeldImage, IndexPin, MANAGERS_ONLY_LABEL, NameClaims, Pin, Provenance, Rank,
+};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, Timestamp};
 use std::cmp::Reverse;
@@ -26,7 +29,9 @@ impl Claim<'_> {
         let own = self.held;
         let theirs = other.held;
         if other.is_trusted {
-            self.at > other.at && own.pin.platform == theirs.pin.platform
+            let platform = &theirs.pin.platform;
+            let covers = own.index.as_ref().is_some_and(|index| index.has(platform));
+            self.at > other.at && (own.pin.platform == *platform || covers)
         } else {
             self.at >= other.at || (own.essence.is_some() && own.essence == theirs.essence)
         }
@@ -43,17 +48,7 @@ pub(super) fn resolve(
     name: &Reference,
 ) -> Option<NameClaims> {
     if let Some(digest) = name.digest() {
-        let holders = catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
-        // The pin names the platform, which decides where tasks may run.
-        let (node, held) = holders.min_by_key(|(node, _)| !is_trusted(state, *node))?;
-        let pin = Pin { digest: digest.clone(), ..held.pin.clone() };
-        let claims = vec![(state.node_name(node), pin)];
-        return Some(NameClaims {
-            rank: Rank::Copy,
-            claims,
-            newest: Timestamp::default(),
-            essence: None,
-        });
+        return describe(state, catalogue, name, digest);
     }
     let mut hears_workers =
         !state.nodes().any(|node| node.spec.labels.contains_key(MANAGERS_ONLY_LABEL));
@@ -91,8 +86,11 @@ pub(super) fn resolve(
     let trusted: Vec<_> = found.iter().copied().filter(|it| it.is_trusted).collect();
     found.retain(|it| !trusted.iter().any(|other| other.replaces(it)));
     // A task takes the first claim. Trust comes before the platform, so a worker gains nothing by its choice of one.
-    let is_foreign =
-        |it: &Claim<'_>| it.held.pin.platform.architecture != architecture(state, caller);
+    let is_foreign = |it: &Claim<'_>| {
+        let others = it.held.index.iter().flat_map(|index| &index.manifests);
+        let mut pins = others.chain([&it.held.pin]);
+        pins.all(|pin| pin.platform.architecture != architecture(state, caller))
+    };
     found.sort_by_key(|it| (!it.is_trusted, is_foreign(it), Reverse(it.at)));
     let mut claims: Vec<(String, Pin)> = Vec::new();
     // A worker that repeats a trusted node's digest must not make that image look newer.
@@ -106,5 +104,37 @@ pub(super) fn resolve(
         }
     }
     let essence = found.first()?.held.essence.clone().filter(|_| claims.len() == 1);
-    Some(NameClaims { rank, claims, newest, essence })
+    let index = found.first()?.held.index.clone();
+    Some(NameClaims { rank, claims, newest, essence, index })
+}
+
+/// What the nodes have under a digest. Its platforms decide where tasks may run, so a plain worker is heard only if no
+/// trusted node has the image.
+fn describe(
+    state: &State,
+    catalogue: &Catalogue,
+    name: &Reference,
+    digest: &Digest,
+) -> Option<NameClaims> {
+    let holders = || catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
+    let (node, held) = holders().min_by_key(|(node, _)| !is_trusted(state, *node))?;
+    let heard = holders().filter(|(other, _)| *other == node || is_trusted(state, *other));
+    let mut manifests: Vec<_> = heard.map(|(_, held)| held.pin.clone()).collect();
+    manifests.sort_by_key(|manifest| manifest.platform.to_string());
+    manifests.dedup_by(|one, other| one.platform == other.platform);
+    let pin = Pin { digest: digest.clone(), ..held.pin.clone() };
+    let index = (manifests.len() > 1).then(|| IndexPin {
+        digest: digest.clone(),
+        media_type: pin.media_type.clone(),
+        bytes: pin.bytes,
+        manifests,
+    });
+    let claims = vec![(state.node_name(node), pin)];
+    Some(NameClaims {
+        rank: Rank::Copy,
+        claims,
+        newest: Timestamp::default(),
+        essence: None,
+        index,
+    })
 }

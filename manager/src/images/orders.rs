@@ -101,28 +101,41 @@ pub(super) fn second_copy(
     downloads: &Downloads,
     service: &Service,
 ) -> SecondCopy {
+    let images = service.spec.task.container.images();
+    let mut images = images.filter_map(|image| Reference::parse(image).ok());
+    let missing = images.find_map(|image| {
+        let (holder, progress) = missing_copy(state, catalogue, downloads, image.digest()?)?;
+        Some(SecondCopy::Missing { image, holder: state.node_name(holder), progress })
+    });
+    missing.unwrap_or(SecondCopy::Done)
+}
+
+/// The only node with a platform of the image, and how far its copy is. A platform that can't get one does not count if
+/// the tasks can move to another.
+fn missing_copy(
+    state: &State,
+    catalogue: &Catalogue,
+    downloads: &Downloads,
+    digest: &Digest,
+) -> Option<(NodeId, CopyProgress)> {
     let managers = state.nodes().filter(|node| is_manager(state, node.id)).count();
-    for image in
-        service.spec.task.container.images().filter_map(|image| Reference::parse(image).ok())
-    {
-        let Some(digest) = image.digest() else { continue };
-        for (holder, held) in catalogue.holders(digest).filter(|(_, held)| held.home_made) {
-            let machine = held.pin.platform.architecture.as_str();
-            // No task can move while the only manager is lost, so its image needs no other copy.
-            let is_enough = managers == 1 && is_manager(state, holder);
-            if is_enough || only_holder(catalogue, digest, machine).is_none() {
-                continue;
-            }
-            let progress = match spare_keeper(state, catalogue, holder, machine) {
-                _ if downloads.is_moving(digest, machine) => CopyProgress::Transferring,
-                Some(_) => CopyProgress::Ordered,
-                None => CopyProgress::Impossible,
-            };
-            let holder = state.node_name(holder);
-            return SecondCopy::Missing { image: image.clone(), holder, progress };
+    let mut stranded = None;
+    let mut has_safe_platform = false;
+    for (holder, held) in catalogue.holders(digest).filter(|(_, held)| held.home_made) {
+        let machine = held.pin.platform.architecture.as_str();
+        // No task can move while the only manager is lost, so its image needs no other copy.
+        let is_enough = managers == 1 && is_manager(state, holder);
+        if is_enough || only_holder(catalogue, digest, machine).is_none() {
+            has_safe_platform = true;
+        } else if downloads.is_moving(digest, machine) {
+            return Some((holder, CopyProgress::Transferring));
+        } else if spare_keeper(state, catalogue, holder, machine).is_some() {
+            return Some((holder, CopyProgress::Ordered));
+        } else {
+            stranded = Some((holder, CopyProgress::Impossible));
         }
     }
-    SecondCopy::Done
+    stranded.filter(|_| !has_safe_platform)
 }
 
 /// The node that has the image for this architecture, if exactly one has.

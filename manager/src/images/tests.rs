@@ -7,8 +7,8 @@ use crate::store::State;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::digest::Digest;
 use shoal_model::images::{
-    BUILDER_LABEL, DownloadState, HeldImage, MANAGERS_ONLY_LABEL, Need, Pin, Provenance, Rank,
-    RegistryUse,
+    BUILDER_LABEL, DownloadState, HeldImage, IndexPin, MANAGERS_ONLY_LABEL, Need, Pin, Provenance,
+    Rank, RegistryUse,
 };
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -92,6 +92,7 @@ fn catalogue(holdings: &str) -> Catalogue {
                 borrowed,
                 named_at: word.get(3).map(|time| Timestamp(i64::from(*time))).into_iter().collect(),
                 essence: Some(Digest::from_sha256([word[1].to_ascii_lowercase(); 32])),
+                index: None,
             }
         });
         catalogue.put(node(number), 0, list.collect());
@@ -298,4 +299,52 @@ fn a_second_copy_is_awaited_only_for_a_home_made_image_that_can_get_one() {
     assert_eq!(check(&alone), Some(CopyProgress::Ordered));
     alone.forget(node(2), 0);
     assert_eq!(check(&alone), Some(CopyProgress::Impossible));
+}
+
+/// Node 1 has made image `x`, which is foreign to the nodes, at time 5. Its index `p` also has image `a`, which is not.
+fn with_index(holdings: &str) -> Catalogue {
+    let foreign = HeldImage::clone(&catalogue("1xM5").list(node(1))[0]);
+    let native = catalogue("1aM").list(node(1))[0].pin.clone();
+    let index = IndexPin {
+        digest: digest(b'p'),
+        media_type: String::new(),
+        bytes: 1,
+        manifests: vec![native, foreign.pin.clone()],
+    };
+    let mut all = catalogue(holdings);
+    all.put(
+        node(1),
+        0,
+        vec![HeldImage { aliases: vec![digest(b'p')], index: Some(index), ..foreign }],
+    );
+    all
+}
+
+#[test]
+fn an_image_for_several_platforms_replaces_an_older_one_for_any_of_them() {
+    let found = names::resolve(&cluster(""), &with_index("2bM3"), node(2), &web()).unwrap();
+    assert_eq!(found.claims.len(), 1);
+    assert_eq!(found.index.unwrap().digest, digest(b'p'));
+    let pinned = web().with_digest(digest(b'p'));
+    let found = names::resolve(&cluster(""), &with_index(""), node(2), &pinned).unwrap();
+    assert_eq!(found.index.unwrap().manifests.len(), 2);
+}
+
+#[test]
+fn a_node_is_a_source_for_each_platform_that_it_keeps_until_it_is_forgotten() {
+    let state = cluster("");
+    let mut catalogue = with_index("");
+    let want = DownloadState {
+        image: digest(b'p'),
+        name: web(),
+        registry: RegistryUse::Unable,
+        starved: false,
+        dropped: Vec::new(),
+    };
+    let plan = Downloads::default().guide((&state, &catalogue), node(3), &want, true, 0).unwrap();
+    assert_eq!(plan.sources.iter().map(|source| source.node_id).collect::<Vec<_>>(), [node(1)]);
+    let spares = orders::orders(&state, &catalogue, &Downloads::default(), node(2)).spares;
+    assert_eq!(spares.len(), 1);
+    catalogue.forget(node(1), 0);
+    assert!(b"pax".iter().all(|letter| catalogue.holders(&digest(*letter)).next().is_none()));
 }

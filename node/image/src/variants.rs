@@ -1,15 +1,16 @@
 //! The platforms of an image: the index that it came with, and which of its manifests are here.
 //!
-//! One platform is unpacked and can run. The others are only blobs, which `save` and `push` pass on.
+//! One platform is unpacked and can run. The others are only blobs, which `save`, `push` and `share` pass on.
 
 use crate::config::sorted_json;
 use crate::content::{Content, ContentError};
 use crate::image::{Image, Layer, platform_of};
+use crate::index::Index;
 use crate::manifest::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, IMAGE_LAYERS_MAX, ImageIndex, Manifest, OCI_INDEX,
     OCI_MANIFEST, ParsedConfig, layers_of,
 };
-use crate::store::{ImageStore, ResolveError};
+use crate::store::{ImageStore, Inner, ResolveError};
 use bytes::Bytes;
 use serde_json::Value;
 use shoal_model::digest::Digest;
@@ -98,7 +99,7 @@ impl Variant {
         wanted.admits(&self.platform())
     }
 
-    fn platform(&self) -> Platform {
+    pub(crate) fn platform(&self) -> Platform {
         platform_of(&self.descriptor["platform"])
     }
 
@@ -205,17 +206,44 @@ impl ImageStore {
         let content = &self.inner.content;
         let index = self.inner.index();
         let origin = index.origin(&image.id).filter(|origin| origin.top != image.manifest);
-        if let Some(top) = origin.and_then(|origin| Stored::read(content, &origin.top).ok())
-            && let Ok(ImageIndex { manifests, .. }) = serde_json::from_slice(&top.bytes)
-            && manifests.len() <= VARIANTS_MAX
-            && let Some(own) = manifests.iter().position(|entry| entry.digest == image.manifest)
+        if let Some((top, list)) = origin.and_then(|origin| self.inner.listed_in(&origin.top))
+            && let Some(own) = list.iter().position(|variant| variant.digest == image.manifest)
         {
-            let list = manifests.iter().map(|entry| Variant::new(entry).look_up(content));
-            return Ok(with_own(top, list.collect(), own, image));
+            return Ok(with_own(top, list, own, image));
         }
         let top = Stored::read(content, &image.manifest)?;
         let entry = top.entry();
         Ok(with_own(top, vec![Variant::new(&entry).look_up(content)], 0, image))
+    }
+}
+
+impl Inner {
+    /// The index with this digest, and its manifests. `None`: the store has no such index. Reads small files.
+    pub(crate) fn listed_in(&self, digest: &Digest) -> Option<(Stored, Vec<Variant>)> {
+        let top = Stored::read(&self.content, digest).ok()?;
+        let ImageIndex { manifests, .. } = serde_json::from_slice(&top.bytes).ok()?;
+        if manifests.len() > VARIANTS_MAX {
+            return None;
+        }
+        let list = manifests.iter().map(|entry| Variant::new(entry).look_up(&self.content));
+        Some((top, list.collect()))
+    }
+
+    /// The index of an image that keeps other platforms, and those of its manifests that are whole and no attestations.
+    pub(crate) fn kept_platforms(
+        &self,
+        index: &Index,
+        id: &Digest,
+    ) -> Option<(Stored, Vec<Variant>)> {
+        let origin = index.origin(id).filter(|origin| !origin.kept.is_empty())?;
+        let (top, mut list) = self.listed_in(&origin.top)?;
+        list.retain(|variant| {
+            origin.kept.contains(&variant.digest)
+                && variant.digest != origin.manifest
+                && variant.is_available()
+                && variant.subject.is_none()
+        });
+        Some((top, list))
     }
 }
 

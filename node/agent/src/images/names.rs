@@ -4,9 +4,10 @@ use super::link::{Link, blocking};
 use super::policy::{Silence, stands, supersedes, undisputed};
 use super::sources::registry_error;
 use shoal_image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
-use shoal_model::images::{HeldImage, ImageRequest, NameClaims, Pin, Rank};
+use shoal_model::images::{HeldImage, ImageRequest, IndexPin, NameClaims, Pin, Rank};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Longest wait for a registry while a node has a claim to the name.
@@ -15,6 +16,8 @@ const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for the leader while this node has made an image of the name itself.
 const RIVAL_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Longest wait for the leader to name the nodes' architectures.
+const ARCHITECTURES_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn made_here(
     store: &ImageStore,
@@ -29,17 +32,48 @@ pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<NameC
     link.ask(ImageRequest::Resolve(name.clone())).await
 }
 
+/// The claims to a name, for a manager that pins it.
+pub(super) async fn claims_to_pin(
+    link: &Link,
+    name: &Reference,
+) -> Result<Option<NameClaims>, RpcError> {
+    let Some(mut naming) = claims(link, name).await? else { return Ok(None) };
+    // A name with a digest has chosen between the index and a manifest.
+    if let Some((_, first)) = naming.claims.first().filter(|_| name.digest().is_none()) {
+        naming.index = needed_index(link, first, naming.index.take()).await;
+    }
+    Ok(Some(naming))
+}
+
 /// Returns this manager's own image, unless another node has made a newer one.
 pub(super) async fn newest(
     link: Option<Link>,
     name: &Reference,
     own: HeldImage,
-) -> Result<Pin, RpcError> {
-    let Some(link) = link else { return Ok(own.pin) };
-    match tokio::time::timeout(RIVAL_WAIT_MAX, claims(&link, name)).await {
-        Ok(Ok(Some(naming))) if supersedes(&naming, &own) => pin(name, &naming),
-        _ => Ok(own.pin),
+) -> Result<Distribution, RpcError> {
+    let Some(link) = link else { return Ok(distribution(own.pin, None)) };
+    match tokio::time::timeout(RIVAL_WAIT_MAX, claims_to_pin(&link, name)).await {
+        Ok(Ok(Some(naming))) if supersedes(&naming, &own) => claimed(name, naming),
+        _ => Ok(made(&link, own).await),
     }
+}
+
+/// The form in which the cluster gets an image of this node.
+pub(super) async fn made(link: &Link, own: HeldImage) -> Distribution {
+    let index = needed_index(link, &own.pin, own.index).await;
+    distribution(own.pin, index)
+}
+
+/// Returns the index if a node needs another of its manifests than `own`. Where all nodes are alike, services are
+/// pinned to the manifest, as every version does it.
+async fn needed_index(link: &Link, own: &Pin, index: Option<IndexPin>) -> Option<IndexPin> {
+    let index = index?;
+    let asking = link.ask::<BTreeSet<String>>(ImageRequest::Architectures);
+    let present = tokio::time::timeout(ARCHITECTURES_WAIT_MAX, asking).await.ok()?.ok()?;
+    let is_needed = |other: &Pin| {
+        other.platform != own.platform && present.contains(&other.platform.architecture)
+    };
+    index.manifests.iter().any(is_needed).then_some(index)
 }
 
 /// Resolves a name to an image made on a manager, or else to the registry's, or else to another node's claim.
@@ -72,14 +106,21 @@ pub(super) async fn decide(
             return Err(error);
         }
     }
-    pin(name, &naming).map(distribution)
+    claimed(name, naming)
 }
 
-pub(super) fn pin(name: &Reference, naming: &NameClaims) -> Result<Pin, RpcError> {
-    undisputed(name, naming).map_err(|err| RpcError::new(ErrorCode::Conflict, err.to_string()))
+/// The one image that is claimed.
+pub(super) fn claimed(name: &Reference, naming: NameClaims) -> Result<Distribution, RpcError> {
+    let pin = undisputed(name, &naming)
+        .map_err(|err| RpcError::new(ErrorCode::Conflict, err.to_string()))?;
+    Ok(distribution(pin, naming.index))
 }
 
-pub(super) fn distribution(pin: Pin) -> Distribution {
+fn distribution(pin: Pin, index: Option<IndexPin>) -> Distribution {
+    if let Some(IndexPin { digest, media_type, bytes, manifests }) = index {
+        let platforms = manifests.into_iter().map(|manifest| manifest.platform).collect();
+        return Distribution { media_type, digest, size: bytes, platforms };
+    }
     let Pin { digest, media_type, bytes, platform } = pin;
     Distribution { media_type, digest, size: bytes, platforms: vec![platform] }
 }

@@ -1,7 +1,7 @@
 //! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk port.
 
 use super::controller::ImageController;
-use super::link::{Link, stopping};
+use super::link::{Link, blocking, stopping, unavailable};
 use super::names;
 use super::needs::NeedsFile;
 use super::policy::SpreadOptions;
@@ -11,9 +11,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use shoal_engine::{EngineHandle, Event, EventType};
-use shoal_image::share::{Step, StepLookup};
+use shoal_image::share::{Purpose, Step, StepLookup};
 use shoal_image::{Algorithm, Distribution, Layer, RegistryAuth};
 use shoal_model::digest::Digest;
+use shoal_model::error::chain;
 use shoal_model::images::{
     ImageDirectives, ImageRequest, Needs, Rank, SecondCopy, Source, TakeImage,
 };
@@ -35,6 +36,9 @@ const RELEASE_PERIOD: Duration = Duration::from_secs(1);
 const NEEDS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The pause after a spare copy has failed.
 const SPARE_PAUSE: Duration = Duration::from_secs(30);
+/// How long, and how often, a manager looks for an image that another node has only just built.
+const ANNOUNCEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
+const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(100);
 
 /// This node's part in passing images on. Clones are the same one.
 #[derive(Clone)]
@@ -191,7 +195,10 @@ impl Spread {
         if image.algorithm() != Algorithm::Sha256 {
             return Ok(false);
         }
-        match self.transfer(Order { image, name, registry: Some(auth) }).await {
+        match self
+            .transfer(Order { image, name, purpose: Purpose::Run, registry: Some(auth) })
+            .await
+        {
             Ok(_) => Ok(true),
             Err(Failure::PullInstead(_)) => Ok(false),
             Err(Failure::Final(error)) => Err(error),
@@ -207,12 +214,58 @@ impl Spread {
                 None => return Ok(0),
             },
         };
-        self.take(TakeImage { name: name.clone(), image }).await
+        self.take(TakeImage { name: name.clone(), image }, Purpose::Run).await
     }
 
-    async fn take(&self, TakeImage { name, image }: TakeImage) -> Result<u64, RpcError> {
-        let taken = self.transfer(Order { image, name, registry: None }).await;
+    async fn take(
+        &self,
+        TakeImage { name, image }: TakeImage,
+        purpose: Purpose,
+    ) -> Result<u64, RpcError> {
+        let taken = self.transfer(Order { image, name, purpose, registry: None }).await;
         taken.map_err(|(Failure::PullInstead(error) | Failure::Final(error))| error)
+    }
+
+    /// Brings an image to this manager without a tag, also if its manifest is for another platform.
+    async fn keep(&self, name: &Reference, image: &Digest) -> Result<(), RpcError> {
+        let order = TakeImage { name: name.with_digest(image.clone()), image: image.clone() };
+        self.take(order, Purpose::Keep).await.map(drop)
+    }
+
+    /// Brings the image with this manifest, which another node has just built for any platform, to this manager. It is
+    /// listed as `name` with that digest.
+    pub fn collect(
+        &self,
+        name: Reference,
+        manifest: Digest,
+    ) -> BoxFuture<'_, Result<(), RpcError>> {
+        Box::pin(async move {
+            let began = tokio::time::Instant::now();
+            loop {
+                match self.keep(&name, &manifest).await {
+                    // The leader may not have heard of it yet.
+                    Err(error)
+                        if error.code == ErrorCode::NotFound
+                            && began.elapsed() < ANNOUNCEMENT_WAIT_MAX =>
+                    {
+                        tokio::time::sleep(ANNOUNCEMENT_PAUSE).await;
+                    }
+                    ended => return ended,
+                }
+            }
+        })
+    }
+
+    /// Brings the other platforms of an index here, so that an archive of the image has the index's digest.
+    async fn complete(&self, name: &Reference, image: &Digest) -> Result<(), RpcError> {
+        let store = self.0.engine.image_store().clone();
+        let top = image.clone();
+        for manifest in blocking(move || store.missing_platforms(&top)).await? {
+            self.keep(name, &manifest).await?;
+        }
+        let store = self.0.engine.image_store().clone();
+        let top = image.clone();
+        blocking(move || store.keep_platforms(&top)).await?.map_err(|err| unavailable(chain(&err)))
     }
 
     /// Fetches an image from other nodes. The transfer outlives its caller for as long as the leader sees a need.
@@ -263,10 +316,9 @@ impl Spread {
         Box::pin(async move {
             let store = self.0.engine.image_store();
             if let Some(own) = names::made_here(store, &name).await? {
-                let pin = names::newest(self.link().ok(), &name, own).await?;
-                return Ok(Some(names::distribution(pin)));
+                return names::newest(self.link().ok(), &name, own).await.map(Some);
             }
-            let naming = names::claims(&self.link()?, &name).await.unwrap_or_default();
+            let naming = names::claims_to_pin(&self.link()?, &name).await.unwrap_or_default();
             // An old pull must not be mistaken for the registry's newest image.
             match naming.filter(|naming| naming.rank != Rank::PulledOnManager) {
                 None => Ok(None),
@@ -289,12 +341,12 @@ impl Spread {
                 names::made_here(self.0.engine.image_store(), &name).await?,
             ) {
                 (Some(digest), _) => digest.clone(),
-                (None, Some(own)) => own.pin.digest,
+                (None, Some(own)) => names::made(&link, own).await.digest,
                 (None, None) => {
                     let none = format!("No such image: {}", name.familiar());
-                    let naming = names::claims(&link, &name).await?;
+                    let naming = names::claims_to_pin(&link, &name).await?;
                     let naming = naming.ok_or(RpcError::new(ErrorCode::NotFound, none))?;
-                    let claimed = names::pin(&name, &naming)?.digest;
+                    let claimed = names::claimed(&name, naming.clone())?.digest;
                     // A worker can announce any name, and all nodes are about to get the tag.
                     let store = self.0.engine.image_store();
                     match naming.rank {
@@ -319,7 +371,7 @@ impl Spread {
             let mut each: Vec<BoxFuture<'_, _>> = Vec::new();
             for node in nodes {
                 each.push(if node.node_id == own {
-                    Box::pin(self.take(order.clone()))
+                    Box::pin(self.take(order.clone(), Purpose::Run))
                 } else {
                     Box::pin(super::sources::send_for(&self.0.engine, &link, node, &order))
                 });
@@ -353,12 +405,9 @@ impl Spread {
             }
             let store = self.0.engine.image_store();
             if store.listed_as(&image).is_none() {
-                self.take(TakeImage {
-                    name: name.with_digest(image.clone()),
-                    image: image.clone(),
-                })
-                .await?;
+                self.keep(name, &image).await?;
             }
+            self.complete(name, &image).await?;
             let (id, mut tags) = store
                 .listed_as(&image)
                 .ok_or_else(|| lacking("an archive would change its digest"))?;
@@ -404,7 +453,7 @@ impl Spread {
                 return self.0.piece_server.serve(&link, &peer, stream).await;
             }
             let Some(order) = stream.recv().await? else { return Ok(()) };
-            stream.reply(&self.take(order).await).await
+            stream.reply(&self.take(order, Purpose::Run).await).await
         })
     }
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use shoal_backoff::Backoff;
 use shoal_engine::EngineHandle;
 use shoal_image::RegistryAuth;
-use shoal_image::share::{Intake, Inventory, Naming, Outline, TakeError, Upstream};
+use shoal_image::share::{Intake, Inventory, Naming, Outline, Purpose, TakeError, Upstream};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
@@ -43,8 +43,8 @@ const DOCUMENTS_WAIT_MAX: Duration = Duration::from_secs(5);
 const WATCHED_MAX: usize = 16;
 /// How many attempts may end with a wrong blob.
 const ATTEMPTS_MAX: usize = 5;
-/// Maximum number of documents of an image: indexes, manifests, configuration.
-const DOCUMENTS_MAX: usize = 64;
+/// Maximum number of documents of an image: indexes, and a manifest and a configuration for each platform.
+const DOCUMENTS_MAX: usize = 128;
 /// Less than this in [`STARVED_AFTER_MS`] is a trickle, and is reported to the leader as no progress.
 const PROGRESS_BYTES_MIN: u64 = 2 << 20;
 const NEWS_MAX: usize = 64;
@@ -54,6 +54,7 @@ const NEWS_MAX: usize = 64;
 pub(super) struct Order {
     pub(super) image: Digest,
     pub(super) name: Reference,
+    pub(super) purpose: Purpose,
     /// The registry may be asked, with these credentials.
     pub(super) registry: Option<Option<RegistryAuth>>,
 }
@@ -199,8 +200,11 @@ impl Transfer {
     async fn bring(self: &Arc<Self>, piece_server: &PieceServer) -> Result<(), Failure> {
         let store = self.engine.image_store().clone();
         let image = self.order.image.clone();
+        let purpose = self.order.purpose;
         // An image that is here may still lack its tag.
-        let own = move || Outline::read(&image, &store.inventory(&image).ok()??.documents).ok()?;
+        let own = move || {
+            Outline::read(&image, &store.inventory(&image).ok()??.documents, purpose).ok()?
+        };
         let outline = match blocking(own).await? {
             Some(outline) => outline,
             None => self.outline().await?,
@@ -263,7 +267,7 @@ impl Transfer {
             let mut documents = answer.ok().flatten().unwrap_or_default();
             documents.truncate(DOCUMENTS_MAX);
             // Only documents that follow from the digest are parsed, so an error is the image's own.
-            let outline = Outline::read(image, &documents).map_err(|err| {
+            let outline = Outline::read(image, &documents, self.order.purpose).map_err(|err| {
                 let name = self.order.name.familiar();
                 RpcError::new(
                     ErrorCode::NotFound,

@@ -1,12 +1,15 @@
 //! The images that this node can give to others.
 
 use crate::content::ContentError;
-use crate::index::{Index, Standing};
+use crate::index::{Index, Origin, Standing};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
-use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin, Provenance};
+use shoal_model::images::{
+    HOLDINGS_MAX, HeldImage, IndexPin, NAMES_PER_IMAGE_MAX, PLATFORMS_PER_IMAGE_MAX, Pin,
+    Provenance,
+};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
@@ -16,7 +19,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct Inventory {
     pub documents: Vec<Vec<u8>>,
-    /// The blobs of its layers.
+    /// The blobs of its layers, also of the other platforms that it keeps.
     pub blobs: Vec<Digest>,
     pub tags: Vec<Reference>,
 }
@@ -51,24 +54,78 @@ impl ImageStore {
         (held.names.first()?.1 == Provenance::Made).then_some(held)
     }
 
-    /// The image with this manifest or index. Blocks.
+    /// The image with this manifest or index, which may also be the manifest of another platform that it keeps. Blocks.
     ///
     /// # Errors
     /// A document can't be read.
     pub fn inventory(&self, image: &Digest) -> Result<Option<Inventory>, ContentError> {
         let index = self.inner.index();
-        let Some((id, record)) = index.pinned(image).and_then(|id| index.images.get_key_value(id))
-        else {
+        let keeps_it = |id: &&Digest| {
+            *index.standing(id) == Standing::Listed
+                && index.origin(id).is_some_and(|origin| origin.kept.contains(image))
+        };
+        let id = index.pinned(image).or_else(|| index.images.keys().find(keeps_it));
+        let Some((id, record)) = id.and_then(|id| index.images.get_key_value(id)) else {
             return Ok(None);
         };
-        let documents = [id, &record.manifest].into_iter().chain(index.indexes(id));
-        let documents = documents.map(|digest| self.inner.content.read_document(digest));
+        let mut documents: Vec<_> =
+            [id, &record.manifest].into_iter().chain(index.indexes(id)).cloned().collect();
+        let mut blobs: Vec<_> = record.layers.iter().map(|layer| layer.blob.clone()).collect();
+        if let Some((top, others)) = self.inner.kept_platforms(&index, id) {
+            let asked =
+                others.into_iter().filter(|other| [&top.digest, &other.digest].contains(&image));
+            for other in asked.take(PLATFORMS_PER_IMAGE_MAX) {
+                // The first blob is the configuration.
+                let mut parts = other.blobs.into_iter();
+                documents.extend(parts.next().into_iter().chain([other.digest]));
+                blobs.extend(parts);
+            }
+        }
+        let documents = documents.iter().map(|digest| self.inner.content.read_document(digest));
         let tags = index.names.iter().filter(|(_, image)| *image == id);
         Ok(Some(Inventory {
             documents: documents.collect::<Result<_, _>>()?,
-            blobs: record.layers.iter().map(|layer| layer.blob.clone()).collect(),
+            blobs,
             tags: tags.map(|(name, _)| name.clone()).collect(),
         }))
+    }
+
+    /// The id of the listed image that this manifest or index describes.
+    pub fn pinned(&self, image: &Digest) -> Option<Digest> {
+        self.inner.index().pinned(image).cloned()
+    }
+
+    /// The manifests that an image lacks, if it came from other nodes with the index `top`. Blocks.
+    pub fn missing_platforms(&self, top: &Digest) -> Vec<Digest> {
+        let index = self.inner.index();
+        let has_origin = |id| index.origin(id).is_some_and(|origin| origin.top == *top);
+        if index.pinned(top).is_none_or(has_origin) {
+            return Vec::new();
+        }
+        let list = self.inner.listed_in(top).into_iter().flat_map(|(_, list)| list);
+        list.filter(|variant| !variant.is_available()).map(|variant| variant.digest).collect()
+    }
+
+    /// Makes an image that came from other nodes with the index `top` keep those of its platforms that are here, as a
+    /// loaded one does. Blocks.
+    ///
+    /// # Errors
+    /// The list of images can't be written.
+    pub fn keep_platforms(&self, top: &Digest) -> Result<(), ContentError> {
+        let Some((_, list)) = self.inner.listed_in(top) else { return Ok(()) };
+        let index = self.inner.index();
+        let Some(id) = index.pinned(top).filter(|id| index.origin(id).is_none()) else {
+            return Ok(());
+        };
+        let whole = list.into_iter().filter(|variant| !variant.blobs.is_empty());
+        let kept = whole.flat_map(|variant| variant.blobs.into_iter().chain([variant.digest]));
+        self.inner.change(|changed| {
+            if let Some(manifest) = changed.images.get(id).map(|record| record.manifest.clone()) {
+                let origin = Origin { manifest, top: top.clone(), kept: kept.collect() };
+                changed.notes_mut(id).origin = Some(origin);
+            }
+            Ok(())
+        })
     }
 
     /// The id and the tags of the image whose own manifest or index has this digest.
@@ -125,11 +182,45 @@ impl Inner {
         Some(HeldImage {
             named_at: named_at.collect(),
             essence: (!tags.is_empty()).then(essence),
+            index: self.index_pin(index, id, &pin),
             pin,
             aliases: index.indexes(id).take(NAMES_PER_IMAGE_MAX).cloned().collect(),
             names: some.map(|name| ((*name).clone(), provenance(name))).collect(),
             home_made: shared.home_made || digests.is_empty(),
             borrowed: shared.borrowed && tags.is_empty(),
+        })
+    }
+
+    /// The index of an image that keeps another architecture than that of `own`.
+    fn index_pin(&self, index: &Index, id: &Digest, own: &Pin) -> Option<IndexPin> {
+        let (top, others) = self.kept_platforms(index, id)?;
+        let mut manifests = vec![own.clone()];
+        for other in others {
+            // Nodes don't report the variant of their architecture.
+            let exact = other.platform();
+            let platform = Platform::new(&exact.os, exact.parts().0, "");
+            if manifests.iter().all(|known| known.platform != platform) {
+                manifests.push(Pin {
+                    media_type: other.descriptor["mediaType"]
+                        .as_str()
+                        .unwrap_or_default()
+                        .to_owned(),
+                    bytes: other.descriptor["size"].as_u64().unwrap_or_default(),
+                    digest: other.digest,
+                    platform,
+                });
+            }
+        }
+        manifests.truncate(PLATFORMS_PER_IMAGE_MAX);
+        // The order ends up in the specs of services, so it must be the same on every node.
+        manifests.sort_by_key(|manifest| manifest.platform.to_string());
+        let media_type = top.media_type.to_owned();
+        let bytes = top.bytes.len() as u64;
+        (manifests.len() > 1).then_some(IndexPin {
+            digest: top.digest,
+            media_type,
+            bytes,
+            manifests,
         })
     }
 }

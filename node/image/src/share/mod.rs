@@ -8,6 +8,6 @@ mod step;
 mod take;
 
 pub use holdings::Inventory;
-pub use outline::{Outline, Upstream};
+pub use outline::{Outline, Purpose, Upstream};
 pub use step::{Step, StepLookup};
 pub use take::{Intake, Naming, Part, TakeError};

@@ -13,7 +13,16 @@ use shoal_model::reference::Reference;
 use std::io;
 use tokio::sync::mpsc;
 
-/// An image for this machine without its layers. Every document in it follows from one digest.
+/// Which images a node accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Only one for this machine.
+    Run,
+    /// A single manifest may be for any machine. Of an index, this machine's is still taken.
+    Keep,
+}
+
+/// An image for one platform without its layers. Every document in it follows from one digest.
 #[derive(Debug, Clone)]
 pub struct Outline {
     /// Indexes from the top down, the manifest, the configuration.
@@ -34,9 +43,13 @@ impl Outline {
     /// Follows `top` through `documents`, which may be anything. `None`: one is missing.
     ///
     /// # Errors
-    /// The image is malformed, or for another machine.
-    pub fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Option<Self>, ManifestError> {
-        Ok(match read(top, documents)? {
+    /// The image is malformed, or does not suit the purpose.
+    pub fn read(
+        top: &Digest,
+        documents: &[Vec<u8>],
+        purpose: Purpose,
+    ) -> Result<Option<Self>, ManifestError> {
+        Ok(match read(top, documents, purpose)? {
             Reading::Whole(outline) => Some(*outline),
             Reading::LacksManifest(_) | Reading::LacksConfig(_) => None,
         })
@@ -53,7 +66,7 @@ impl Outline {
     }
 }
 
-fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Reading, ManifestError> {
+fn read(top: &Digest, documents: &[Vec<u8>], purpose: Purpose) -> Result<Reading, ManifestError> {
     let at_hand: Vec<_> = documents.iter().map(|bytes| (sha256(bytes), bytes)).collect();
     let find = |digest: &Digest| at_hand.iter().find(|(own, _)| own == digest).map(|it| it.1);
     let machine = machine_platform();
@@ -72,7 +85,9 @@ fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Reading, ManifestError> {
         let id = manifest.config.digest.clone();
         let Some(bytes) = find(&id) else { return Ok(Reading::LacksConfig(Box::new(manifest))) };
         let config = ParsedConfig::parse(bytes)?;
-        config.check_platform(&machine)?;
+        if purpose == Purpose::Run || next != *top {
+            config.check_platform(&machine)?;
+        }
         chain.push((id.clone(), bytes.clone()));
         let layers = layers_of(&manifest, &config)?;
         let outline = Outline { documents: chain, manifest: next, id, layers };
@@ -113,16 +128,18 @@ impl ImageStore {
         let mut documents = vec![top.bytes.to_vec()];
         let unusable = |err| PullError::Manifest { reference: name.familiar(), err };
         for _ in 0..=INDEX_DEPTH_MAX {
-            documents.push(match read(&top.digest, &documents).map_err(unusable)? {
-                Reading::Whole(outline) => return Ok((Upstream(registry), *outline)),
-                Reading::LacksManifest(digest) => {
-                    registry.manifest(Some(&digest), None).await?.bytes.to_vec()
-                }
-                Reading::LacksConfig(manifest) => {
-                    let config = manifest.config;
-                    registry.document(&config.digest, config.size).await?
-                }
-            });
+            documents.push(
+                match read(&top.digest, &documents, Purpose::Run).map_err(unusable)? {
+                    Reading::Whole(outline) => return Ok((Upstream(registry), *outline)),
+                    Reading::LacksManifest(digest) => {
+                        registry.manifest(Some(&digest), None).await?.bytes.to_vec()
+                    }
+                    Reading::LacksConfig(manifest) => {
+                        let config = manifest.config;
+                        registry.document(&config.digest, config.size).await?
+                    }
+                },
+            );
         }
         Err(unusable(ManifestError::NotAnImage { media_type: "document without SHA-256".into() }))
     }
