@@ -5,6 +5,7 @@
 //! items, closed by [`ControlResponse::End`]; every other answer is one frame. Reads are linearizable. A manager that
 //! does not lead passes the request on to the leader with the caller's identity.
 
+mod builds;
 mod plan;
 mod progress;
 mod replacement;
@@ -14,6 +15,7 @@ mod review;
 mod view;
 mod watch;
 
+pub use builds::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
     CanaryView, Deployed, MemberView, NeededBind, Phase, Running, ServiceProgress, StackChange,

@@ -9,6 +9,7 @@ pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 /// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachRequest {
+    /// [`Target::Builder`] has none, and ignores it.
     pub task_id: TaskId,
     pub target: Target,
     /// Who has asked the manager, as `USER@NODE`. The node names them in its events.
@@ -22,4 +23,6 @@ pub enum Target {
     Api,
     /// A TCP port inside a container of the task.
     Port { container_id: ContainerId, port: u16 },
+    /// Docker's API, reduced to builds. Only a cluster of level 9 is sent this.
+    Builder,
 }

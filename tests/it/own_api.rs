@@ -61,8 +61,10 @@ fn root_every_json_answer_fits_the_openapi_document() {
             unchecked.remove(route);
         }
         // A restore answers with the same type as `survivor`. The stories of backups read their list, and restore them.
+        // The story of platforms combines images.
         let untried = [
             "get /backups",
+            "post /images/combine",
             "post /restores",
             "post /swarm/backups/restore",
             "post /swarm/restore",
@@ -86,6 +88,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("post /services/{name}/runs", "job", "", ""),
         ("get /services/{name}/runs", "job", "", ""),
         ("get /services/{name}/second-copy", "web", "", ""),
+        ("post /builds/plan", "", "", r#"{"Builds":[{"Platforms":["linux/s390x"]}]}"#),
         ("get /tasks/{name}", "web", "", ""),
         ("post /plan", "", "", spec),
         ("get /services/{name}/progress", "web", "", ""),

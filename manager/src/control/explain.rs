@@ -7,7 +7,7 @@ use crate::rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures}
 use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::task::serves;
 use crate::rules::volumes::failover;
-use crate::rules::{Failure, progress};
+use crate::rules::{Failure, platforms, progress};
 use crate::store::{State, slot_of};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
@@ -35,7 +35,8 @@ impl Handler for ExplainService {
         let routes = super::route::explain(state, service, &context.netfeeds.traffic());
         let score = context.judgements.scores.borrow().get(&id).copied();
         let requests = explain_requests(state, service, score, context.clock.now());
-        for line in placement.into_iter().chain(requests).chain(routes) {
+        let platforms = platforms::explain(state, &service.spec);
+        for line in placement.into_iter().chain(platforms).chain(requests).chain(routes) {
             explanation.summary = format!("{}\n{line}", explanation.summary);
         }
         Ok(explanation)

@@ -6,6 +6,7 @@
 
 mod alert;
 mod answer;
+mod builds;
 mod certificate;
 mod cluster;
 mod cluster_backup;

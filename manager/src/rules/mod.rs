@@ -15,6 +15,7 @@
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
+//! * `platforms` plans builds in a cluster of several architectures, and says where an image can't run.
 //! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
 //! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
 //! * `entrance` says which ingress nodes are in service, and when one that leaves may go.
@@ -41,6 +42,7 @@ pub(crate) mod network;
 pub(crate) mod one_off;
 pub mod orchestrator;
 mod pass;
+pub(crate) mod platforms;
 pub(crate) mod progress;
 pub(crate) mod records;
 pub(crate) mod rollback;

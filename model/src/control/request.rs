@@ -1,5 +1,6 @@
 //! The requests of the control API, each with the type of its response.
 
+use super::builds::{BuildPlan, WantedBuild};
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::replacement::Replacement;
@@ -524,6 +525,8 @@ requests! {
     AdoptDnsName(crate::route::Host) -> ();
     /// Says what data this node holds, and what becomes of it if another machine takes its place.
     PlanReplacement(NodeId) -> Replacement;
+    /// For which platforms each of these images is built, and where, if the calling node leads the builds.
+    PlanBuilds(Vec<WantedBuild>) -> Vec<BuildPlan>;
 }
 
 impl ControlRequest {

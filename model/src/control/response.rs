@@ -1,5 +1,6 @@
 //! The responses of the control API, and the frames that carry them.
 
+use super::builds::BuildPlan;
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::replacement::Replacement;
@@ -85,6 +86,8 @@ pub enum ControlResponse {
     LeaveProgress(LeaveProgress),
     DnsRecords(Box<RecordsView>),
     Replacement(Box<Replacement>),
+    /// Part of a list of plans for builds.
+    BuildPlans(Vec<BuildPlan>),
 }
 
 /// A value that answers a request.
@@ -208,6 +211,7 @@ response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));
 response!(LabelRoutes(Vec<LabelRoute>));
+response!(BuildPlans(Vec<BuildPlan>));
 response!(Review(Box<Review>));
 response!(Entrance(Box<EntranceView>));
 response!(LeaveProgress(LeaveProgress));

@@ -28,21 +28,29 @@ impl Permission {
     }
 }
 
+/// All that a manager's tunnel may reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Confinement {
+    /// The execs and files of this task.
+    Task(TaskId),
+    Builds,
+}
+
 /// The client of one connection, as its listener has authenticated it.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     /// The user of a unix socket, or the common name of a client certificate. For a manager's tunnel, `USER@NODE`.
     pub(crate) name: Arc<str>,
     pub(crate) permission: Permission,
-    /// Set for a manager's tunnel, which may reach only the execs and files of this task.
-    pub(crate) task: Option<TaskId>,
+    /// Set for a manager's tunnel.
+    pub(crate) confinement: Option<Confinement>,
     /// What the caller has given up for the present request.
     pub(crate) limit: Option<Limit>,
 }
 
 impl Caller {
     pub(crate) fn new(name: &str, permission: Permission) -> Self {
-        Self { name: name.into(), permission, task: None, limit: None }
+        Self { name: name.into(), permission, confinement: None, limit: None }
     }
 
     /// Applies the value of [`LIMIT_HEADER`]. It can only take rights away.

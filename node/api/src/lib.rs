@@ -12,7 +12,7 @@
 //! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
 //!   declared in `shoal_queries`.
 //! * `routes/resources` reports the usage and the disk of any node. It works without a quorum.
-//! * `routes/reach` and `edge/tunnel` lead into a task on any node. See docs/reference/reach.md.
+//! * `routes/reach` and `edge/tunnel` lead into a task on any node, or to its builder. See docs/reference/reach.md.
 //! * `task_list` adds a row for each container that a node has replaced after a crash, because Docker's users expect a
 //!   failed task there. These rows are computed, and never stored.
 //!

@@ -201,6 +201,10 @@ pub trait ImageOps: Send + Sync + 'static {
     /// Brings an image to those of these nodes that are not down.
     async fn push_image(&self, name: Reference, nodes: Vec<Node>) -> Result<ImagePush, RpcError>;
 
+    /// Brings the image with this manifest, which another node has built for any platform, to this manager. It is listed
+    /// as `name` with that digest.
+    async fn collect_image(&self, name: Reference, manifest: Digest) -> Result<(), RpcError>;
+
     /// The images and volumes of this node that services need. It also answers while the managers are away.
     async fn needs(&self) -> Result<Needs, RpcError>;
 

@@ -321,8 +321,8 @@ async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
     request.extensions_mut().insert(version);
     crate::request::drop_slash_of_name(request.uri_mut());
     let uri = request.uri().clone();
-    if let Some(task_id) = api.caller.task {
-        tunnel::confine(&api.engine, task_id, uri.path()).await?;
+    if let Some(confinement) = api.caller.confinement {
+        tunnel::confine(&api.engine, confinement, uri.path()).await?;
     }
     if CLUSTER_PATHS.contains(&uri.path().split('/').nth(1).unwrap_or_default()) {
         api.lifecycle.resumed().await;

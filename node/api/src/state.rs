@@ -32,7 +32,7 @@ pub(crate) struct Api {
 impl Api {
     /// The caller as events name them: `USER@NODE`.
     pub(crate) fn author(&self) -> String {
-        match self.caller.task {
+        match self.caller.confinement {
             Some(_) => self.caller.name.to_string(),
             None => format!("{}@{}", self.caller.name, self.status.settings().hostname),
         }

@@ -212,7 +212,8 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
             return Err(err.into());
         }
         return Err(invalid(format!(
-            "{reason}; this machine can't run programs for {platform}: register an emulator with binfmt_misc \
+            "{reason}; this machine can't run programs for {platform}: build with `shoal` in a cluster that has \
+             such a node, register an emulator with binfmt_misc \
              (Debian: qemu-user-static), or cross-compile in a stage `FROM --platform=$BUILDPLATFORM`"
         )));
     }

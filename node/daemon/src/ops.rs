@@ -12,7 +12,7 @@ use shoal_api::{
     LifecycleOps, LocalNode, LocalState, StatusOps,
 };
 use shoal_engine::EngineHandle;
-use shoal_image::{Distribution, Reference, RegistryAuth};
+use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_manager::nodes::image_target;
 use shoal_model::cluster::UnlockKey;
 use shoal_model::control::{ControlRequest, WatchEvent, WatchRequest};
@@ -175,6 +175,11 @@ impl ImageOps for Daemon {
         let (digest, outcomes) = self.spread.push(name, own, targets).await?;
         let outcomes = outcomes.into_iter().map(|outcome| outcome.map_err(checked_error));
         Ok(ImagePush { digest, nodes: names.into_iter().zip(outcomes).collect() })
+    }
+
+    async fn collect_image(&self, name: Reference, manifest: Digest) -> Result<(), RpcError> {
+        self.lifecycle.state().require_manager()?;
+        self.spread.collect(name, manifest).await
     }
 
     async fn needs(&self) -> Result<Needs, RpcError> {

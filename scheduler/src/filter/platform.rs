@@ -33,6 +33,8 @@ impl Filter for PlatformFilter<'_> {
         let wanted = self
             .platforms
             .iter()
+            // An index lists its attestations under this system.
+            .filter(|platform| platform.os != "unknown")
             .map(|p| format!("{}/{}", p.os, p.architecture))
             .collect::<Vec<_>>()
             .join(", ");

@@ -12,6 +12,7 @@ use crate::rules::volumes::placement::{
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
+use shoal_scheduler::platform_matches;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -197,9 +198,13 @@ fn check_node(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), U
     if let Some(service) =
         services(inputs, volume).find(|it| !placement_admits(node, &it.spec.task.placement))
     {
-        return Err(UnfitNode::Constraints {
-            node: node.display_name(),
-            service: service.spec.name.clone(),
+        let has_platform = platform_matches(&service.spec.task.placement.platforms, node);
+        let node = node.display_name();
+        let service = service.spec.name.clone();
+        return Err(if has_platform {
+            UnfitNode::Constraints { node, service }
+        } else {
+            UnfitNode::Platform { node, service }
         });
     }
     check_storage(inputs.state, volume, node)

@@ -1,7 +1,7 @@
 //! The warnings about what is new in the spec of a service.
 
 use super::spelling;
-use crate::rules::defaults;
+use crate::rules::{defaults, platforms};
 use crate::store::State;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::route_defaults::Defaults;
@@ -21,6 +21,7 @@ pub(crate) fn warnings(
     warnings.extend(affinity_warnings(state, spec, before, siblings));
     warnings.extend(traefik_warning(state, spec, before));
     warnings.extend(replicas_warning(spec, before));
+    warnings.extend(platforms::warning(state, spec, before));
     warnings.extend(filled_in_warning(state, spec, before));
     let is_new = |label: &&String| before.is_none_or(|old| !old.labels.contains_key(*label));
     warnings.extend(spec.labels.keys().filter(is_new).filter_map(|label| spelling::warning(label)));

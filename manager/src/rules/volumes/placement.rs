@@ -33,6 +33,8 @@ pub(crate) enum UnfitNode {
     Drained { node: String },
     #[error("node `{node}` does not satisfy the constraints of service `{service}`")]
     Constraints { node: String, service: String },
+    #[error("the image of service `{service}` is for another platform than node `{node}`")]
+    Platform { node: String, service: String },
     #[error("node `{node}` takes no tasks")]
     TakesNoTasks { node: String },
     #[error("`{task}` may not run on node `{node}`, as {why}")]

@@ -152,7 +152,7 @@ impl Table {
         connection: Box<dyn Connection>,
     ) -> Option<BoxFuture<'static, ()>> {
         let (permission, serve) = self.grpc?;
-        let is_allowed = api.caller.permission >= permission && api.caller.task.is_none();
+        let is_allowed = api.caller.permission >= permission && api.caller.confinement.is_none();
         is_allowed.then(|| serve(api, connection))
     }
 }

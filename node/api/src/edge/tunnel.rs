@@ -1,7 +1,8 @@
 //! The node's side of `svc exec`, `svc run`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
+//! A build for this node's platform comes the same way, and reaches only the builder.
 
 use super::listener::Client;
-use crate::caller::{Caller, Permission};
+use crate::caller::{Caller, Confinement, Permission};
 use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
@@ -86,15 +87,10 @@ impl TaskTunnels {
         ReachRequest { task_id, target, author }: ReachRequest,
     ) -> Result<FarEnd, RpcError> {
         let author = printable(&author, AUTHOR_CHARS_MAX);
-        let Target::Port { container_id, port } = target else {
-            let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));
-            let (ours, theirs) = pair.map_err(refusal)?;
-            let caller = Caller { task: Some(task_id), ..Caller::new(&author, Permission::Write) };
-            self.clients
-                .send((caller, theirs))
-                .await
-                .map_err(|_| refusal("its daemon is stopping"))?;
-            return Ok(FarEnd::Api(ours));
+        let (container_id, port) = match target {
+            Target::Api => return self.open_api(&author, Confinement::Task(task_id)).await,
+            Target::Builder => return self.open_api(&author, Confinement::Builds).await,
+            Target::Port { container_id, port } => (container_id, port),
         };
         let denied = |err: ApiError| RpcError::new(ErrorCode::PermissionDenied, err.message());
         require_owner(&self.engine, task_id, container_id).await.map_err(denied)?;
@@ -110,6 +106,15 @@ impl TaskTunnels {
             }
             Err(err) => Err(refusal(format!("port {port}: {}", err.kind()))),
         }
+    }
+
+    async fn open_api(&self, author: &str, confinement: Confinement) -> Result<FarEnd, RpcError> {
+        let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));
+        let (ours, theirs) = pair.map_err(refusal)?;
+        let caller =
+            Caller { confinement: Some(confinement), ..Caller::new(author, Permission::Write) };
+        self.clients.send((caller, theirs)).await.map_err(|_| refusal("its daemon is stopping"))?;
+        Ok(FarEnd::Api(ours))
     }
 }
 
@@ -139,9 +144,29 @@ impl TunnelClients {
     }
 }
 
-/// Refuses a path that does not lead to the execs or files of the task, or to the streams of a one-off task. The path has
-/// no version prefix. Only whole ids are accepted, so the route finds the container that was checked.
-pub(crate) async fn confine(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
+/// Refuses a path outside of the confinement. The path has no version prefix.
+pub(crate) async fn confine(
+    engine: &EngineHandle,
+    confinement: Confinement,
+    path: &str,
+) -> ApiResult<()> {
+    match confinement {
+        Confinement::Task(task_id) => confine_to_task(engine, task_id, path).await,
+        Confinement::Builds => confine_to_builds(path),
+    }
+}
+
+/// Admits a build, its session, and a look at its result.
+fn confine_to_builds(path: &str) -> ApiResult<()> {
+    match path.split('/').collect::<Vec<_>>()[..] {
+        ["", "build" | "session"] | ["", "images", _, "json"] => Ok(()),
+        _ => Err(ApiError::new(StatusCode::FORBIDDEN, "a tunnel to a builder only serves builds")),
+    }
+}
+
+/// Refuses a path that does not lead to the execs or files of the task, or to the streams of a one-off task. Only whole
+/// ids are accepted, so the route finds the container that was checked.
+async fn confine_to_task(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
     let whole = |id: &str| id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id);
     let container_id = match path.split('/').collect::<Vec<_>>()[..] {
         ["", "containers", id, "exec" | "archive"] => whole(id),

@@ -19,6 +19,7 @@ use http::{HeaderMap, StatusCode};
 use shoal_engine::EngineError;
 use shoal_http::RequestError;
 use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth};
+use shoal_model::Node;
 use shoal_wire::docker::image::{DistributionInspect, SearchResult};
 use shoal_wire::docker::progress::Message;
 use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
@@ -55,11 +56,13 @@ async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
     // Only a manager can use the answer, so a worker must not keep its user waiting for a registry.
     require_manager(&api)?;
     // An invalid name is left to the validation of the spec.
-    let reference = Reference::parse(&call.query.name).ok();
-    let Some(reference) = reference.filter(|reference| reference.digest().is_none()) else {
+    let Ok(reference) = Reference::parse(&call.query.name) else {
         return Ok(PinnedImage::default());
     };
     let name = reference.familiar();
+    if reference.digest().is_some() {
+        return Ok(with_platforms(&api, call.query.name, registry_auth(&call.headers)).await);
+    }
     match resolve(&api, &name, registry_auth(&call.headers)).await {
         Ok(found) => Ok(PinnedImage::new(&name, found)),
         Err(err) if err.status() == StatusCode::CONFLICT => Err(err),
@@ -71,6 +74,19 @@ async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
             Ok(PinnedImage { warning: Some(warning), ..PinnedImage::default() })
         }
     }
+}
+
+/// A name with a digest stays as it is. Its platforms are looked up only if the nodes differ, so that no other cluster
+/// waits for a registry here. The leader warns of a spec that lacks them.
+async fn with_platforms(api: &Api, name: String, auth: Option<RegistryAuth>) -> PinnedImage {
+    let nodes = api.control.known_nodes();
+    let platforms: Vec<_> = nodes.iter().filter_map(Node::platform).collect();
+    if platforms.iter().all(|platform| Some(platform) == platforms.first()) {
+        return PinnedImage::default();
+    }
+    let Ok(found) = resolve(api, &name, auth).await else { return PinnedImage::default() };
+    let platforms = PinnedImage::new(&name, found).platforms;
+    PinnedImage { image: Some(name), platforms, warning: None }
 }
 
 /// The image that the cluster has under `name`, or else the one in its registry.

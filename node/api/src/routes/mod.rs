@@ -5,6 +5,7 @@ mod alerts;
 mod archive;
 mod binds;
 mod build;
+mod build_plans;
 mod buildkit;
 mod certificates;
 mod cluster_backup;
@@ -63,6 +64,7 @@ pub(crate) fn table() -> Vec<Route> {
         alerts::routes,
         archive::routes,
         build::routes,
+        build_plans::routes,
         buildkit::routes,
         certificates::routes,
         cluster_backup::routes,

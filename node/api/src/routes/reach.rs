@@ -1,4 +1,5 @@
 //! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
+//! It also joins a client to the builder of another node.
 
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
@@ -7,18 +8,20 @@ use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::{Either, select};
 use http::{StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use shoal_model::control::request::{GetNode, GetTask};
+use shoal_model::images::BUILDER_LABEL;
 use shoal_model::reach::{ReachRequest, Target};
 use shoal_model::rpc::RpcError;
-use shoal_model::{ContainerId, NodeId, Task, TaskState};
+use shoal_model::{ContainerId, NodeId, Task, TaskId, TaskState, level};
 use shoal_queries::questions::ReachTask;
 use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
+use shoal_wire::v1::build_plan::BUILDER_TUNNEL;
 use shoal_wire::v1::service::{CHOOSE_TASK, ChosenTask, TUNNEL, TunnelQuery};
 use std::cmp::Reverse;
 use std::pin::pin;
@@ -28,7 +31,11 @@ use tokio::time::timeout;
 const PASS_BYTES: usize = 64 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&CHOOSE_TASK, Read, choose), v1_raw(&TUNNEL, Write, tunnel)]
+    vec![
+        v1(&CHOOSE_TASK, Read, choose),
+        v1_raw(&TUNNEL, Write, tunnel),
+        v1_raw(&BUILDER_TUNNEL, Write, builder_tunnel),
+    ]
 }
 
 async fn choose(api: Api, call: V1) -> ApiResult<ChosenTask> {
@@ -44,11 +51,8 @@ async fn tunnel(
     Path(name): Path<String>,
     mut request: Request,
 ) -> ApiResult {
-    if !request.headers().contains_key(header::UPGRADE) {
-        return Err(ApiError::bad_request("a tunnel needs the header `Upgrade: tcp`"));
-    }
+    let upgrade = upgrade_of(&mut request)?;
     let TunnelQuery { port } = query(request.uri())?;
-    let upgrade = hyper::upgrade::on(&mut request);
     let (task, container_id) = find(&api, &name).await?;
     let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
@@ -57,9 +61,52 @@ async fn tunnel(
         let place = format!("`{}` on node `{}`", task.name(), node.display_name());
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
     })?;
+    Ok(switch(&api, upgrade, halves))
+}
+
+/// The connection becomes a tunnel to the builder of a node.
+async fn builder_tunnel(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    mut request: Request,
+) -> ApiResult {
+    let upgrade = upgrade_of(&mut request)?;
+    query::<()>(request.uri())?;
+    let node = cluster::node(&api, &name).await?.node;
+    let name = node.display_name();
+    if !node.is_builder() {
+        let text = format!(
+            "node `{name}` is not trusted with builds: give it the label `{BUILDER_LABEL}`"
+        );
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
+    if node.description.as_ref().is_none_or(|known| known.feature_level_max < level::V0_2) {
+        return Err(ApiError::bad_request(format!(
+            "node `{name}` is too old to build for others: upgrade it"
+        )));
+    }
+    let request = ReachRequest {
+        task_id: TaskId::from_bits(0),
+        target: Target::Builder,
+        author: api.author(),
+    };
+    let halves = open(&api, node.id, ReachTask(request)).await.map_err(|err| {
+        ApiError::unavailable(format!("cannot reach the builder of node `{name}`: {err}"))
+    })?;
+    Ok(switch(&api, upgrade, halves))
+}
+
+fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
+    if !request.headers().contains_key(header::UPGRADE) {
+        return Err(ApiError::bad_request("a tunnel needs the header `Upgrade: tcp`"));
+    }
+    Ok(hyper::upgrade::on(request))
+}
+
+fn switch(api: &Api, upgrade: OnUpgrade, halves: (ReadHalf, WriteHalf)) -> Response {
     shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves)));
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+    (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }
 
 async fn open(

@@ -434,6 +434,14 @@ impl ImageOps for FakeCluster {
         Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
     }
 
+    async fn collect_image(
+        &self,
+        _: shoal_image::Reference,
+        _: shoal_image::Digest,
+    ) -> Result<(), RpcError> {
+        Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
+    }
+
     async fn needs(&self) -> Result<shoal_model::images::Needs, RpcError> {
         Ok(shoal_model::images::Needs::default())
     }

@@ -1,0 +1,84 @@
+//! Builds in a cluster of several architectures. A client asks for a plan, builds each platform where the plan says, and
+//! has the results combined.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::objects;
+use crate::docker::task_spec::Platform;
+
+pub const PLAN_BUILDS: Endpoint<Vec<BuildPlan>, (), WantedBuilds> = Endpoint::new(
+    Method::Post,
+    "/builds/plan",
+    "Tells for which platforms each image is to be built, and on which nodes. It changes nothing.",
+);
+pub const BUILDER_TUNNEL: Endpoint<()> = Endpoint::new(
+    Method::Post,
+    "/builders/{name}/tunnel",
+    "Turns the connection into a tunnel to the routes for builds of a manager, or of a worker with the label `shoal.builder`.",
+)
+.status(101)
+.headers(&[("Upgrade", "Must be `tcp`.")]);
+pub const COMBINE: Endpoint<Combined, (), Combination> = Endpoint::new(
+    Method::Post,
+    "/images/combine",
+    "Brings images that nodes have built to this manager, and makes one image with all their platforms.",
+);
+
+objects! {
+    /// The images that are about to be built.
+    pub struct WantedBuilds { builds: Vec<WantedBuild> }
+
+    /// An image that is about to be built.
+    pub struct WantedBuild {
+        /// Platforms such as `linux/arm64`. Without any, the image is built for the nodes on which its services may run.
+        platforms: Vec<String>,
+        services: Vec<ImageUser>,
+    }
+
+    /// A service that is to run an image.
+    pub struct ImageUser {
+        /// As in `Placement.Constraints`.
+        constraints: Vec<String>,
+        /// As in `Placement.Platforms`.
+        platforms: Vec<Platform>,
+        /// The names of its volumes.
+        volumes: Vec<String>,
+    }
+
+    /// How an image is built.
+    pub struct BuildPlan {
+        /// Empty if the daemon builds the image as it was asked for, all by itself.
+        parts: Vec<BuildPart>,
+        /// One for each platform that is left out.
+        warnings: Vec<String>,
+    }
+
+    /// One platform of a build.
+    pub struct BuildPart {
+        platform: String,
+        /// The node that builds it. Null: the daemon that was asked.
+        node: Option<Builder>,
+        /// Why no node of the platform can build it. The daemon that was asked then needs an emulator for each `RUN`.
+        lack: Option<String>,
+    }
+
+    /// A node that builds.
+    pub struct Builder {
+        #[serde(rename = "ID")]
+        id: String,
+        name: String,
+    }
+
+    /// The parts of an image for several platforms.
+    pub struct Combination {
+        /// The digest of each platform's manifest.
+        manifests: Vec<String>,
+        /// The names that the image gets.
+        tags: Vec<String>,
+    }
+
+    /// An image that was combined.
+    pub struct Combined {
+        #[serde(rename = "ID")]
+        id: String,
+    }
+}

@@ -1,0 +1,55 @@
+//! For which platforms an image is built, and on which nodes.
+
+use crate::NodeId;
+use crate::spec::Platform;
+use serde::{Deserialize, Serialize};
+
+/// An image that is about to be built.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WantedBuild {
+    /// The platforms that the user has named. Without any, the services decide.
+    pub platforms: Vec<Platform>,
+    pub services: Vec<ImageUser>,
+}
+
+/// A service that is to run the image.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageUser {
+    pub constraints: Vec<String>,
+    /// The platforms that the user has restricted it to.
+    pub platforms: Vec<Platform>,
+    /// The names of its volumes.
+    pub volumes: Vec<String>,
+}
+
+/// How an image is built.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildPlan {
+    /// Empty if no platform was named, and only that of the asking node is needed.
+    pub parts: Vec<BuildPart>,
+    /// One for each platform that is left out, with the way to get it.
+    pub warnings: Vec<String>,
+}
+
+/// One platform of a build.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildPart {
+    pub platform: Platform,
+    pub site: BuildSite,
+}
+
+/// Where one platform is built.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BuildSite {
+    /// The asking node is of that platform.
+    Here,
+    Node {
+        id: NodeId,
+        name: String,
+    },
+    /// No node of that platform can build, and `lack` says why. The asking node tries, which works if the Dockerfile runs
+    /// no foreign program, or if the kernel has an emulator.
+    Foreign {
+        lack: String,
+    },
+}

@@ -1,0 +1,124 @@
+//! Builds in a cluster of several architectures: the plan, and the image that is made of the platforms' results.
+
+use crate::caller::Permission::Write;
+use crate::cluster::{self, ask, require_manager};
+use crate::convert::image_in::target_platform;
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
+use crate::error::{ApiError, ApiResult};
+use crate::request::Params;
+use crate::state::Api;
+use futures_util::future::join_all;
+use shoal_build::PLATFORMS_MAX;
+use shoal_engine::EngineError;
+use shoal_image::{Digest, Form, Image, ImageLease, Reference, Removal, Role};
+use shoal_model::control::request::PlanBuilds;
+use shoal_model::control::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
+use shoal_model::level;
+use shoal_model::spec::Platform;
+use shoal_wire::docker::task_spec as docker;
+use shoal_wire::v1::build_plan::{self as wire, COMBINE, Combination, Combined, PLAN_BUILDS};
+
+/// The name under which a platform from another node is listed until it is part of the whole image.
+const PART_NAME: &str = "shoal-build-part";
+const HOLDER: &str = "a build";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![v1(&PLAN_BUILDS, Write, plan), v1(&COMBINE, Write, combine)]
+}
+
+/// A daemon without a leader that can plan builds everything by itself, as one outside of a cluster does.
+async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire::BuildPlan>> {
+    let builds = call.body.builds.into_iter().map(read_build).collect::<ApiResult<Vec<_>>>()?;
+    if require_manager(&api).is_err() || cluster::cluster(&api).await?.feature_level < level::V0_2 {
+        return Ok(vec![wire::BuildPlan::default(); builds.len()]);
+    }
+    Ok(ask(&api, PlanBuilds(builds)).await?.into_iter().map(write_plan).collect())
+}
+
+fn read_build(build: wire::WantedBuild) -> ApiResult<WantedBuild> {
+    let mut platforms = Vec::new();
+    for text in build.platforms {
+        let named = target_platform(&Params::of(vec![("platform", text.trim().to_owned())]))?;
+        let named = named.filter(|named| !platforms.contains(named));
+        platforms.extend(named);
+        if platforms.len() > PLATFORMS_MAX {
+            return Err(ApiError::field(
+                "Platforms",
+                format!("more than {PLATFORMS_MAX} platforms"),
+            ));
+        }
+    }
+    let platform = |docker::Platform { os, architecture }| Platform { os, architecture };
+    let services = build.services.into_iter().map(|user| ImageUser {
+        constraints: user.constraints,
+        platforms: user.platforms.into_iter().map(platform).collect(),
+        volumes: user.volumes,
+    });
+    Ok(WantedBuild { platforms, services: services.collect() })
+}
+
+fn write_plan(BuildPlan { parts, warnings }: BuildPlan) -> wire::BuildPlan {
+    let part = |BuildPart { platform, site }| {
+        let (node, lack) = match site {
+            BuildSite::Here => (None, None),
+            BuildSite::Node { id, name } => {
+                (Some(wire::Builder { id: id.to_string(), name }), None)
+            }
+            BuildSite::Foreign { lack } => (None, Some(lack)),
+        };
+        wire::BuildPart { platform: platform.to_string(), node, lack }
+    };
+    wire::BuildPlan { parts: parts.into_iter().map(part).collect(), warnings }
+}
+
+async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
+    let Combination { manifests, tags } = call.body;
+    if !(1..=PLATFORMS_MAX).contains(&manifests.len()) {
+        return Err(ApiError::field("Manifests", format!("expected 1 to {PLATFORMS_MAX} digests")));
+    }
+    let manifests =
+        manifests.iter().map(|text| text.parse::<Digest>()).collect::<Result<Vec<_>, _>>();
+    let manifests = manifests.map_err(|err| ApiError::field("Manifests", err))?;
+    let names = tags.iter().map(|tag| shoal_engine::new_tag(tag)).collect::<Result<Vec<_>, _>>()?;
+    let part_name =
+        Reference::parse(PART_NAME).map_err(|err| ApiError::internal(err.to_string()))?;
+    let parts = join_all(manifests.iter().map(|manifest| part(&api, &part_name, manifest))).await;
+    let combined = assemble(&api, parts, names).await;
+    for manifest in manifests {
+        let name = part_name.with_digest(manifest).familiar();
+        let how = Removal { keep_parents: true, ..Removal::default() };
+        // A part that was built here has no such name. One that another build still holds is cleaned up by the cluster.
+        drop(api.engine.image_remove(&name, how).await);
+    }
+    combined
+}
+
+/// The image with this manifest, which is fetched if another node has it.
+async fn part(api: &Api, name: &Reference, manifest: &Digest) -> ApiResult<(Image, ImageLease)> {
+    let store = api.engine.image_store();
+    if store.pinned(manifest).is_none() {
+        api.images.collect_image(name.clone(), manifest.clone()).await?;
+    }
+    let gone = || ApiError::not_found(format!("image {manifest} was removed during the build"));
+    let id = store.pinned(manifest).ok_or_else(gone)?;
+    let image = api.engine.image_inspect(&id.to_string())?;
+    let lease = store.lease(&image, HOLDER).map_err(|_| gone())?;
+    Ok((image, lease))
+}
+
+async fn assemble(
+    api: &Api,
+    parts: Vec<ApiResult<(Image, ImageLease)>>,
+    names: Vec<Reference>,
+) -> ApiResult<Combined> {
+    let parts = parts.into_iter().collect::<ApiResult<Vec<_>>>()?;
+    let (images, _leases): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+    let mut form = Form::default();
+    form.has_index = images.len() > 1;
+    let role = Role::Listed { names: names.clone(), parent: None };
+    let assembled = api.engine.image_store().assemble(images, Vec::new(), form, role, HOLDER).await;
+    let (image, _lease) = assembled.map_err(EngineError::from)?;
+    api.engine.emit_new_image_events(&image, &names).await;
+    Ok(Combined { id: image.id.to_string() })
+}
