@@ -42,6 +42,15 @@ const TASK_MESSAGE_CHARS_MAX: usize = 2_000;
 /// A body in pieces, as they arrive.
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
+/// The part of another node's API to which a manager passes requests on.
+#[derive(Clone)]
+enum FarEnd {
+    /// The execs and files of the task with this id.
+    Task(String),
+    /// The builds of the node with this id.
+    Builder(String),
+}
+
 /// The address of one daemon. Any number of its requests may be under way at once.
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -51,8 +60,8 @@ pub(crate) struct Client {
     pub(crate) api_version: String,
     debug: bool,
     is_trusted: bool,
-    /// Requests go on to the node of this task.
-    task: Option<String>,
+    /// Requests go on through a tunnel of the manager.
+    far_end: Option<FarEnd>,
     /// What the daemon lets this client do, if that is less than the user may.
     limit: Option<Limit>,
     /// Shared with the clones that the requests carry.
@@ -69,7 +78,7 @@ impl Client {
                 .unwrap_or_else(|| API_VERSION.to_owned()),
             debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
             is_trusted: true,
-            task: None,
+            far_end: None,
             limit: None,
             has_had_answer: Arc::default(),
         })
@@ -83,7 +92,7 @@ impl Client {
             api_version: API_VERSION.to_owned(),
             debug: false,
             is_trusted: false,
-            task: None,
+            far_end: None,
             limit: None,
             has_had_answer: Arc::default(),
         }
@@ -96,12 +105,27 @@ impl Client {
 
     /// A client for the execs and files of a task, through this client's manager.
     pub(crate) fn of_task(&self, id: &str) -> Self {
-        Self { task: Some(id.to_owned()), ..self.clone() }
+        Self { far_end: Some(FarEnd::Task(id.to_owned())), ..self.clone() }
+    }
+
+    /// A client for the builds of the node with this id, through this client's manager.
+    pub(crate) fn of_builder(&self, id: &str) -> Self {
+        Self { far_end: Some(FarEnd::Builder(id.to_owned())), ..self.clone() }
+    }
+
+    async fn tunnel_to(&self, far_end: &FarEnd) -> Result<TokioIo<Upgraded>> {
+        match far_end {
+            FarEnd::Task(id) => self.tunnel(id, None).await,
+            FarEnd::Builder(id) => {
+                let manager = Self { far_end: None, ..self.clone() };
+                manager.v1(&v1::build_plan::BUILDER_TUNNEL, &[id]).raw().upgrade().await
+            }
+        }
     }
 
     /// Opens a tunnel to a port of a task, or else to its node's API.
     pub(crate) async fn tunnel(&self, task: &str, port: Option<u16>) -> Result<TokioIo<Upgraded>> {
-        let manager = Self { task: None, ..self.clone() };
+        let manager = Self { far_end: None, ..self.clone() };
         let query = v1::service::TunnelQuery { port: port.and_then(std::num::NonZeroU16::new) };
         manager.v1(&v1::service::TUNNEL, &[task]).query(&query).raw().upgrade().await
     }
@@ -120,7 +144,7 @@ impl Client {
     }
 
     fn answer_bytes_max(&self) -> usize {
-        if self.task.is_some() || !self.is_trusted { UNTRUSTED_BYTES_MAX } else { usize::MAX }
+        if self.far_end.is_some() || !self.is_trusted { UNTRUSTED_BYTES_MAX } else { usize::MAX }
     }
 
     /// A request to Docker's API. The segments of `path` are escaped.
@@ -367,9 +391,9 @@ impl Call {
             if self.client.debug {
                 eprintln!("{} {} at {}", request.method(), request.uri(), self.client.dialer.host);
             }
-            let Client { dialer, task, limit, .. } = &self.client;
-            let Some(task) = task else { return dialer.send(request, *limit).await };
-            let carrier = Box::new(self.client.tunnel(task, None).await?);
+            let Client { dialer, far_end, limit, .. } = &self.client;
+            let Some(far_end) = far_end else { return dialer.send(request, *limit).await };
+            let carrier = Box::new(self.client.tunnel_to(far_end).await?);
             pool::exchange(&dialer.host, connection::tunnel::through(carrier), request).await
         })
     }
@@ -407,7 +431,7 @@ async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
         .ok()
         .and_then(|error| shoal_wire::go::non_empty(error.message))
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
-    let message = match client.task {
+    let message = match client.far_end {
         Some(_) => printable(&message, TASK_MESSAGE_CHARS_MAX),
         None => message,
     };

@@ -21,7 +21,7 @@ pub(crate) enum BuilderCommand {
     },
 }
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct BuildArgs {
     /// A directory, the URL of a git repository or an archive, or - for an archive or a Dockerfile on standard input
     pub(crate) context: String,
@@ -55,7 +55,7 @@ pub(crate) struct BuildArgs {
     /// Label for the image: KEY=VALUE
     #[arg(long)]
     pub(crate) label: Vec<String>,
-    /// Platforms to build for
+    /// Platforms to build for; in a cluster, each is built on a node of its kind
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM", value_delimiter = ',')]
     pub(crate) platform: Vec<String>,
     /// Always pull base images

@@ -5,6 +5,7 @@ use crate::args::build::BuildArgs;
 use crate::args::image::{PushArgs, TransferArgs};
 use crate::client::{Call, Chunks, Client};
 use crate::commands::build_delta::{KeptContext, Upload, with_changes_first};
+use crate::commands::build_parts::{Parts, plans};
 use crate::commands::build_session::Session;
 use crate::commands::image::push;
 use crate::commands::progress::{Progress, unless_error};
@@ -22,6 +23,7 @@ use serde_json::{Value, json};
 use shoal_tree::local::Root;
 use shoal_tree::{Entry, IgnoreRules, Kind, Packer, is_archive, read_archive};
 use shoal_wire::docker::progress::{Aux, Message};
+use shoal_wire::v1::build_plan::WantedBuild;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -35,44 +37,33 @@ const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 const SECRETS_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
-    with_changes_first(async |upload| build_once(client, args, upload).await).await
-}
-
-async fn build_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result<()> {
-    let session = Session::open(client, args).await?;
-    let call = request(client, args, &session, upload).await?;
     if args.check || args.call.as_deref().is_some_and(|name| name != "build") {
-        let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
-        let call = call.query(&(("check", true), ("call", name)));
-        let result = Progress::Stdout.result(call).await?;
-        return if result == Some(Aux::Checked { warnings: 0 }) {
-            Ok(())
-        } else {
-            Err(CliError::Exit(1))
-        };
+        return with_changes_first(async |upload| check_once(client, args, upload).await).await;
     }
-    let style = if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") };
-    let takes_stdout = session.takes_stdout();
-    let progress = match style {
-        "quiet" | "none" => Progress::Hidden,
-        _ if takes_stdout => Progress::Stderr,
-        _ => Progress::Stdout,
-    };
-    let following = match style {
-        "plain" => show_steps(call, false).boxed(),
-        "tty" => show_steps(call, true).boxed(),
-        "rawjson" => show_raw(call).boxed(),
-        "auto" if io::stdout().is_terminal() && io::stderr().is_terminal() => {
-            show_steps(call, true).boxed()
+    let wanted = WantedBuild { platforms: args.platform.clone(), services: Vec::new() };
+    let wanted = Vec::from_iter((!args.platform.is_empty()).then_some(wanted));
+    let plan = plans(client, wanted).await?.pop().unwrap_or_default();
+    let parts = Parts::new(client, args, &plan);
+    let quiet = ["quiet", "none"].contains(&style(args));
+    let is_verbose = !quiet && style(args) != "rawjson";
+    let mut ids = Vec::new();
+    let mut takes_stdout = false;
+    for part in &parts.list {
+        if let Some(title) = part.title.as_ref().filter(|_| is_verbose) {
+            eprintln!("Building for {title}");
         }
-        _ => progress.result(call).boxed(),
-    };
-    let Some(Aux::Built { id }) = session.during(following).await? else {
-        return Err(CliError::Protocol("the build ended without an image".to_owned()));
-    };
+        let built =
+            with_changes_first(async |upload| build_once(&part.client, &part.args, upload).await);
+        let built = built.await.map_err(|error| part.explain(error))?;
+        ids.push(built.id);
+        takes_stdout |= built.took_stdout;
+    }
+    let id = parts.combine(client, ids).await?;
+    if parts.is_split() && is_verbose {
+        eprintln!("Combined into {id}");
+    }
     for name in args.tag.iter().filter(|_| args.push) {
         let image = name.clone();
-        let quiet = matches!(progress, Progress::Hidden);
         let transfer = TransferArgs {
             disable_content_trust: None,
             all_tags: false,
@@ -88,15 +79,61 @@ async fn build_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result
             std::fs::write(path, content).map_err(CliError::file("write", path))?;
         }
     }
-    if style == "quiet" && !takes_stdout { print(&format!("{id}\n")) } else { Ok(()) }
+    if style(args) == "quiet" && !takes_stdout { print(&format!("{id}\n")) } else { Ok(()) }
 }
 
-/// Builds an image without printing anything. `hear` gets each message about the steps.
+/// The kind of output.
+fn style(args: &BuildArgs) -> &str {
+    if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") }
+}
+
+/// `--check` and `--call`, which build nothing.
+async fn check_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result<()> {
+    let session = Session::open(client, args).await?;
+    let call = request(client, args, &session, upload).await?;
+    let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
+    let call = call.query(&(("check", true), ("call", name)));
+    let result = Progress::Stdout.result(call).await?;
+    if result == Some(Aux::Checked { warnings: 0 }) { Ok(()) } else { Err(CliError::Exit(1)) }
+}
+
+/// The result of one request to a builder.
+struct Built {
+    id: String,
+    /// Standard output has carried an archive.
+    took_stdout: bool,
+}
+
+async fn build_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result<Built> {
+    let session = Session::open(client, args).await?;
+    let call = request(client, args, &session, upload).await?;
+    let took_stdout = session.takes_stdout();
+    let progress = match style(args) {
+        "quiet" | "none" => Progress::Hidden,
+        _ if took_stdout => Progress::Stderr,
+        _ => Progress::Stdout,
+    };
+    let following = match style(args) {
+        "plain" => show_steps(call, false).boxed(),
+        "tty" => show_steps(call, true).boxed(),
+        "rawjson" => show_raw(call).boxed(),
+        "auto" if io::stdout().is_terminal() && io::stderr().is_terminal() => {
+            show_steps(call, true).boxed()
+        }
+        _ => progress.result(call).boxed(),
+    };
+    let Some(Aux::Built { id }) = session.during(following).await? else {
+        return Err(CliError::Protocol("the build ended without an image".to_owned()));
+    };
+    Ok(Built { id, took_stdout })
+}
+
+/// Builds an image without printing anything, and returns its id. `hear` gets each message about the steps.
 pub(crate) async fn build_observed(
     client: &Client,
     args: &BuildArgs,
     hear: &mut (dyn FnMut(&Message) + Send),
-) -> Result<()> {
+) -> Result<String> {
     with_changes_first(async |upload| observe_once(client, args, upload, &mut *hear).await).await
 }
 
@@ -105,7 +142,7 @@ async fn observe_once(
     args: &BuildArgs,
     upload: Upload,
     hear: &mut (dyn FnMut(&Message) + Send),
-) -> Result<()> {
+) -> Result<String> {
     let session = Session::open(client, args).await?;
     let call = request(client, args, &session, upload).await?;
     let following = async move {
@@ -119,7 +156,7 @@ async fn observe_once(
         Ok(result)
     };
     match session.during(following.boxed()).await? {
-        Some(Aux::Built { .. }) => Ok(()),
+        Some(Aux::Built { id }) => Ok(id),
         _ => Err(CliError::Protocol("the build ended without an image".to_owned())),
     }
 }

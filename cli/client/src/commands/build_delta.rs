@@ -68,9 +68,9 @@ impl KeptContext {
 
 /// Runs a build with only the changes of its context. If the daemon's copy was replaced or pruned meanwhile, which it
 /// says before it builds anything, runs it again with everything.
-pub(super) async fn with_changes_first(
-    mut build: impl AsyncFnMut(Upload) -> Result<()>,
-) -> Result<()> {
+pub(super) async fn with_changes_first<T>(
+    mut build: impl AsyncFnMut(Upload) -> Result<T>,
+) -> Result<T> {
     match build(Upload::Changes).await {
         Err(CliError::Daemon { code: ErrorCode::Conflict, .. }) => build(Upload::Everything).await,
         outcome => outcome,

@@ -5,6 +5,7 @@ pub(crate) mod authority;
 mod backup;
 mod build;
 mod build_delta;
+mod build_parts;
 mod build_session;
 mod canary;
 mod certificate;

@@ -156,10 +156,12 @@ pub(crate) async fn confine(
     }
 }
 
-/// Admits a build, its session, and a look at its result.
+/// Admits a build, its session, its kept context, and a look at its result.
 fn confine_to_builds(path: &str) -> ApiResult<()> {
     match path.split('/').collect::<Vec<_>>()[..] {
-        ["", "build" | "session"] | ["", "images", _, "json"] => Ok(()),
+        ["", "build" | "session"]
+        | ["", "shoal", "v1", "build", "contexts", _]
+        | ["", "images", _, "json"] => Ok(()),
         _ => Err(ApiError::new(StatusCode::FORBIDDEN, "a tunnel to a builder only serves builds")),
     }
 }

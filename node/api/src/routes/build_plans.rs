@@ -1,7 +1,7 @@
 //! Builds in a cluster of several architectures: the plan, and the image that is made of the platforms' results.
 
 use crate::caller::Permission::Write;
-use crate::cluster::{self, ask, require_manager};
+use crate::cluster::{ask, require_manager};
 use crate::convert::image_in::target_platform;
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
@@ -11,11 +11,11 @@ use crate::state::Api;
 use futures_util::future::join_all;
 use shoal_build::PLATFORMS_MAX;
 use shoal_engine::EngineError;
-use shoal_image::{Digest, Form, Image, ImageLease, Reference, Removal, Role};
+use shoal_image::{Digest, Form, Image, ImageLease, Reference, Removal, Role, machine_platform};
 use shoal_model::control::request::PlanBuilds;
 use shoal_model::control::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
-use shoal_model::level;
 use shoal_model::spec::Platform;
+use shoal_model::{Node, level};
 use shoal_wire::docker::task_spec as docker;
 use shoal_wire::v1::build_plan::{self as wire, COMBINE, Combination, Combined, PLAN_BUILDS};
 
@@ -27,13 +27,24 @@ pub(super) fn routes() -> Vec<Route> {
     vec![v1(&PLAN_BUILDS, Write, plan), v1(&COMBINE, Write, combine)]
 }
 
-/// A daemon without a leader that can plan builds everything by itself, as one outside of a cluster does.
 async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire::BuildPlan>> {
     let builds = call.body.builds.into_iter().map(read_build).collect::<ApiResult<Vec<_>>>()?;
-    if require_manager(&api).is_err() || cluster::cluster(&api).await?.feature_level < level::V0_2 {
+    if !needs_leader(&api, &builds) {
         return Ok(vec![wire::BuildPlan::default(); builds.len()]);
     }
     Ok(ask(&api, PlanBuilds(builds)).await?.into_iter().map(write_plan).collect())
+}
+
+/// A worker builds everything by itself, and so does a manager beside nodes of 0.1.0. A build that no other node could
+/// help with, and that no service waits for, also works without a quorum.
+fn needs_leader(api: &Api, builds: &[WantedBuild]) -> bool {
+    let nodes = api.control.known_nodes();
+    let mut descriptions = nodes.iter().filter_map(|node| node.description.as_ref());
+    let own = machine_platform();
+    let is_mixed = nodes.iter().filter_map(Node::platform).any(|platform| platform != own);
+    require_manager(api).is_ok()
+        && descriptions.all(|description| description.feature_level_max >= level::V0_2)
+        && (is_mixed || builds.iter().any(|build| !build.services.is_empty()))
 }
 
 fn read_build(build: wire::WantedBuild) -> ApiResult<WantedBuild> {
@@ -87,9 +98,12 @@ async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
     let combined = assemble(&api, parts, names).await;
     for manifest in manifests {
         let name = part_name.with_digest(manifest).familiar();
-        let how = Removal { keep_parents: true, ..Removal::default() };
-        // A part that was built here has no such name. One that another build still holds is cleaned up by the cluster.
-        drop(api.engine.image_remove(&name, how).await);
+        // A part that was here before has no such name, and is left alone.
+        if api.engine.image_inspect(&name).is_ok_and(|part| part.repo_digests.contains(&name)) {
+            let how = Removal { keep_parents: true, ..Removal::default() };
+            // Another build may still hold it. The cluster then cleans it up later.
+            drop(api.engine.image_remove(&name, how).await);
+        }
     }
     combined
 }

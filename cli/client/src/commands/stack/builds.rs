@@ -3,9 +3,11 @@
 use super::board::Board;
 use super::build_log::BuildLog;
 use super::images::{arguments, exists};
+use super::objects::warn;
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
 use crate::commands::build::build_observed;
+use crate::commands::build_parts::{Parts, plans};
 use crate::commands::print;
 use crate::connection::config::variable;
 use crate::error::{CliError, Result};
@@ -14,7 +16,10 @@ use futures_util::future;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::error::printable;
 use shoal_model::release::BUILD_LOG_BYTES_MAX;
+use shoal_wire::docker::mount::MountType;
 use shoal_wire::docker::progress::{Message, StepEvent};
+use shoal_wire::docker::task_spec::Platform;
+use shoal_wire::v1::build_plan::{BuildPlan, ImageUser, WantedBuild};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -29,6 +34,7 @@ pub(super) struct DueBuild {
     /// The images of those services. The build's tags include them.
     images: Vec<String>,
     pub(super) build: Build,
+    plan: BuildPlan,
 }
 
 /// The builds that this deployment needs.
@@ -62,7 +68,12 @@ pub(super) async fn due(
             }
             None => {
                 let place = service.place.clone();
-                due.push(DueBuild { place, images: vec![image], build: wanted.clone() });
+                due.push(DueBuild {
+                    place,
+                    images: vec![image],
+                    build: wanted.clone(),
+                    plan: BuildPlan::default(),
+                });
             }
         }
     }
@@ -71,7 +82,55 @@ pub(super) async fn due(
             "Image {image} exists, so it is not built: add --build to build it from today's code"
         );
     }
+    let wanted = due.iter().map(|build| wanted(build, services)).collect();
+    for (build, plan) in due.iter_mut().zip(plans(client, wanted).await?) {
+        for warning in &plan.warnings {
+            warn(format!("image {}: {warning}", build.images.join(", ")));
+        }
+        build.plan = plan;
+    }
     Ok(due)
+}
+
+/// What the leader needs to choose the platforms of a build.
+fn wanted(due: &DueBuild, services: &[Service]) -> WantedBuild {
+    let users =
+        services.iter().filter(|service| due.images.iter().any(|image| image == service.image()));
+    let users = users.map(|service| {
+        let task = &service.spec.task_template;
+        let placement = task.placement.clone().unwrap_or_default();
+        let mounts = task.container_spec.mounts.iter();
+        let volumes = mounts.filter(|mount| mount.kind == Some(MountType::Volume));
+        ImageUser {
+            constraints: placement.constraints,
+            platforms: placement.platforms,
+            volumes: volumes.map(|mount| mount.source.clone()).collect(),
+        }
+    });
+    let services: Vec<_> = users.collect();
+    // As in Compose, the `platform` of a service counts for more than DOCKER_DEFAULT_PLATFORM.
+    let has_own = services.iter().any(|user| !user.platforms.is_empty());
+    let platforms = if has_own && due.build.platforms.is_empty() {
+        Vec::new()
+    } else {
+        arguments(&due.build).platform
+    };
+    WantedBuild { platforms, services }
+}
+
+/// The platforms that the builds give the services' images, where the plan names any.
+pub(super) fn platforms(due: &[DueBuild]) -> BTreeMap<String, Vec<Platform>> {
+    let mut all = BTreeMap::new();
+    for build in due.iter().filter(|build| !build.plan.parts.is_empty()) {
+        let names: BTreeSet<_> = build.plan.parts.iter().map(|part| &part.platform).collect();
+        let platform = |name: &String| {
+            let mut words = name.split('/').map(str::to_owned);
+            Some(Platform { os: words.next()?, architecture: words.next()? })
+        };
+        let platforms: Vec<_> = names.into_iter().filter_map(platform).collect();
+        all.extend(build.images.iter().map(|image| (image.clone(), platforms.clone())));
+    }
+    all
 }
 
 /// Those of the images that are built only if they are missing, and are not. All are asked for at once.
@@ -98,9 +157,18 @@ pub(super) fn images(due: &[DueBuild]) -> BTreeSet<String> {
 /// The lines of a plan about the builds.
 pub(super) fn plan(due: &[DueBuild]) -> String {
     let line = |due: &DueBuild| {
+        let parts = due.plan.parts.iter().map(|part| match (&part.node, &part.lack) {
+            (Some(node), _) => format!("  {}: on node {}\n", part.platform, node.name),
+            (None, Some(lack)) => format!(
+                "  {}: on this manager, where a RUN needs an emulator: {lack}\n",
+                part.platform
+            ),
+            (None, None) => format!("  {}: on this manager\n", part.platform),
+        });
         format!(
-            "image {}: build; this plan assumes that the result is new\n",
-            due.images.join(", ")
+            "image {}: build; this plan assumes that the result is new\n{}",
+            due.images.join(", "),
+            parts.collect::<String>()
         )
     };
     due.iter().map(line).collect()
@@ -111,26 +179,40 @@ pub(super) async fn run(client: &Client, args: &DeployArgs, due: &[DueBuild]) ->
     let mut logs = String::new();
     let asks_for_log = variable("BUILDKIT_PROGRESS").is_some_and(|style| style == "plain");
     let is_verbose = args.verbose || (asks_for_log && !args.wait.quiet);
-    for DueBuild { place, images, build } in due {
+    for DueBuild { place, images, build, plan } in due {
         let names = images.join(", ");
-        let heading = format!("Building image {names}\n");
-        print(&heading)?;
-        let mut watcher = Watcher::new(build, is_verbose, args.wait.quiet);
-        let outcome =
-            build_observed(client, &arguments(build), &mut |message| watcher.hear(message)).await;
-        let seconds = watcher.start.elapsed().as_secs_f64();
-        let log = watcher.end();
-        if let Err(error) = outcome {
-            if !is_verbose {
-                eprint!("{}", log.whole());
+        let mut arguments = arguments(build);
+        if !plan.parts.is_empty() {
+            arguments.platform = plan.parts.iter().map(|part| part.platform.clone()).collect();
+        }
+        let parts = Parts::new(client, &arguments, plan);
+        let mut ids = Vec::new();
+        for part in &parts.list {
+            let title =
+                part.title.as_ref().map(|title| format!(" for {title}")).unwrap_or_default();
+            let heading = format!("Building image {names}{title}\n");
+            print(&heading)?;
+            let mut watcher = Watcher::new(build, is_verbose, args.wait.quiet);
+            let outcome =
+                build_observed(&part.client, &part.args, &mut |message| watcher.hear(message))
+                    .await;
+            let seconds = watcher.start.elapsed().as_secs_f64();
+            let log = watcher.end();
+            ids.push(outcome.map_err(|error| {
+                if !is_verbose {
+                    eprint!("{}", log.whole());
+                }
+                failed(place, &names, &log.masked(&part.explain(error).text().unwrap_or_default()))
+            })?);
+            if !args.wait.quiet {
+                eprintln!("Built in {seconds:.1}s");
             }
-            return Err(failed(place, &names, &log.masked(&error.text().unwrap_or_default())));
+            let share = BUILD_LOG_BYTES_MAX / due.len() / parts.list.len();
+            logs += &heading;
+            logs += &log.tail(share.saturating_sub(heading.len()));
         }
-        if !args.wait.quiet {
-            eprintln!("Built in {seconds:.1}s");
-        }
-        logs += &heading;
-        logs += &log.tail((BUILD_LOG_BYTES_MAX / due.len()).saturating_sub(heading.len()));
+        let combined = parts.combine(client, ids).await;
+        combined.map_err(|error| failed(place, &names, &error.text().unwrap_or_default()))?;
     }
     Ok(logs)
 }

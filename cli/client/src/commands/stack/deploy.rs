@@ -51,7 +51,11 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
         let release = release::of_folder(&folder, args.message.as_deref());
         (release, builds::run(client, args, &due).await?)
     };
-    let built = images::Built { images: builds::images(&due), is_planned: options.plan };
+    let built = images::Built {
+        images: builds::images(&due),
+        platforms: builds::platforms(&due),
+        is_planned: options.plan,
+    };
     readiness::warnings(client, &stack.services, &built).await.iter().for_each(warn);
     // The user's credentials may always be sent to the daemon that this client talks to.
     let credentials = |image: &str| registry::credentials(image).unwrap_or_default();

@@ -68,6 +68,8 @@ pub(super) fn arguments(build: &Build) -> BuildArgs {
 #[derive(Default)]
 pub(super) struct Built {
     pub(super) images: BTreeSet<String>,
+    /// The platforms of those that are built for others than only the manager's.
+    pub(super) platforms: BTreeMap<String, Vec<Platform>>,
     /// They are not built yet. Each gets a digest that no task has, so that the plan shows what a new image would do.
     pub(super) is_planned: bool,
 }
@@ -107,7 +109,8 @@ pub(super) async fn pin_all(
         if built.is_planned && built.images.contains(service.image()) {
             let running = same_name(service).and_then(|task| task.placement.clone());
             let image = format!("{}@{UNBUILT_DIGEST}", service.image());
-            set_image(service, image, running.unwrap_or_default().platforms);
+            let planned = built.platforms.get(service.image()).cloned();
+            set_image(service, image, planned.unwrap_or(running.unwrap_or_default().platforms));
             continue;
         }
         let pin = pins.get(service.image()).and_then(Option::as_ref).filter(|_| asks(service));

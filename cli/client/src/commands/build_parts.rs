@@ -1,0 +1,134 @@
+//! A build whose platforms are built on several nodes, as the leader plans it. The daemon then combines the results.
+
+use crate::args::build::BuildArgs;
+use crate::client::Client;
+use crate::connection::config::variable;
+use crate::error::{CliError, Result};
+use futures_util::future::try_join_all;
+use shoal_wire::docker::image::ImageInspect;
+use shoal_wire::v1::build_plan::{
+    BuildPart, BuildPlan, COMBINE, Combination, PLAN_BUILDS, WantedBuild, WantedBuilds,
+};
+
+/// Asks for the plan of each build. A daemon without that route builds everything by itself.
+pub(super) async fn plans(client: &Client, builds: Vec<WantedBuild>) -> Result<Vec<BuildPlan>> {
+    let count = builds.len();
+    if count == 0 {
+        return Ok(Vec::new());
+    }
+    match client.v1(&PLAN_BUILDS, &[]).body(&WantedBuilds { builds }).send().await {
+        Err(error) if error.is_not_found() => Ok(vec![BuildPlan::default(); count]),
+        plans => plans,
+    }
+}
+
+/// The requests that carry one build out.
+pub(super) struct Parts {
+    /// There is at least one.
+    pub(super) list: Vec<Part>,
+    /// The names of the combined image. `None`: the only part is the whole build.
+    tags: Option<Vec<String>>,
+}
+
+/// One request to one builder.
+pub(super) struct Part {
+    pub(super) client: Client,
+    pub(super) args: BuildArgs,
+    /// The platform and the node, if the build has been split.
+    pub(super) title: Option<String>,
+    /// Why platforms of this part are not built on a node of their kind.
+    lacks: Vec<String>,
+}
+
+impl Parts {
+    pub(super) fn new(client: &Client, args: &BuildArgs, plan: &BuildPlan) -> Self {
+        let obstacle = obstacle(args);
+        if obstacle.is_none() && plan.parts.iter().any(|part| part.node.is_some()) {
+            let list = plan.parts.iter().map(|part| Part::of_platform(client, args, part));
+            return Self { list: list.collect(), tags: Some(args.tag.clone()) };
+        }
+        let lack = |part: &BuildPart| match (&part.node, obstacle) {
+            (Some(node), Some(obstacle)) => Some(format!(
+                "node `{}` could build for {}, but a build with {obstacle} stays on one node",
+                node.name, part.platform
+            )),
+            _ => part.lack.clone(),
+        };
+        let mut args = args.clone();
+        if args.platform.is_empty() {
+            args.platform = plan.parts.iter().map(|part| part.platform.clone()).collect();
+        }
+        let lacks = plan.parts.iter().filter_map(lack).collect();
+        Self { list: vec![Part { client: client.clone(), args, title: None, lacks }], tags: None }
+    }
+
+    /// Whether the parts are combined afterwards.
+    pub(super) const fn is_split(&self) -> bool {
+        self.tags.is_some()
+    }
+
+    /// Returns the id of the whole image. `ids` has that of each part's result.
+    pub(super) async fn combine(&self, client: &Client, mut ids: Vec<String>) -> Result<String> {
+        let Some(tags) = self.tags.clone() else { return Ok(ids.pop().unwrap_or_default()) };
+        let asking: Vec<_> =
+            self.list.iter().zip(ids).map(|(part, id)| part.manifest(id)).collect();
+        let manifests = try_join_all(asking).await?;
+        Ok(client.v1(&COMBINE, &[]).body(&Combination { manifests, tags }).send().await?.id)
+    }
+}
+
+impl Part {
+    fn of_platform(client: &Client, args: &BuildArgs, part: &BuildPart) -> Self {
+        let platform = &part.platform;
+        let (client, title) = match &part.node {
+            Some(node) => {
+                (client.of_builder(&node.id), format!("{platform} on node {}", node.name))
+            }
+            None => (client.clone(), platform.clone()),
+        };
+        let args = BuildArgs { platform: vec![platform.clone()], tag: Vec::new(), ..args.clone() };
+        Self { client, args, title: Some(title), lacks: Vec::from_iter(part.lack.clone()) }
+    }
+
+    /// Adds to the failure of this part what the cluster lacks for it.
+    pub(super) fn explain(&self, error: CliError) -> CliError {
+        if self.lacks.is_empty() {
+            return error;
+        }
+        let mut lines = Vec::from_iter(error.text());
+        lines.extend(
+            self.lacks
+                .iter()
+                .map(|lack| format!("It was not built on a node of its platform: {lack}.")),
+        );
+        if let Some(usual) = variable("DOCKER_DEFAULT_PLATFORM") {
+            lines.push(format!("DOCKER_DEFAULT_PLATFORM is set to {usual} on this computer."));
+        }
+        CliError::Refused(lines.join("\n"))
+    }
+
+    /// The digest of the manifest of this part's result.
+    async fn manifest(&self, id: String) -> Result<String> {
+        let call = self.client.get(&["images", &id, "json"]).query(&[("manifests", true)]);
+        let descriptor = call.json::<ImageInspect>().await?.descriptor;
+        let missing = || CliError::Protocol(format!("the builder names no manifest of image {id}"));
+        descriptor.map(|found| found.digest).ok_or_else(missing)
+    }
+}
+
+/// What the user has asked for that only a single builder can give.
+fn obstacle(args: &BuildArgs) -> Option<&'static str> {
+    let is_on = |flag: &Option<String>| {
+        flag.as_deref().is_some_and(|text| {
+            !text.is_empty() && crate::spec::parse::boolean(text) != Some(false)
+        })
+    };
+    let obstacles = [
+        (args.context == "-" || args.file.as_deref() == Some("-"), "standard input"),
+        (!args.output.is_empty(), "--output"),
+        (!args.cache_to.is_empty(), "--cache-to"),
+        (!args.annotation.is_empty(), "annotations"),
+        (!args.attest.is_empty() || is_on(&args.provenance) || is_on(&args.sbom), "attestations"),
+    ];
+    obstacles.into_iter().find_map(|(applies, what)| applies.then_some(what))
+}
