@@ -3,12 +3,25 @@
 use crate::full_disk::{fill, fill_rest, inside, on_small_disk};
 use crate::harness::{TestCluster, docker_program, shoal_program, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
+use nix::sys::personality::{self, Persona};
 use nix::sys::signal::Signal;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 const SMALL_DISK_BYTES: u64 = 64 << 20;
+/// The personality that `linux32` sets.
+const PER_LINUX32: i32 = 0x0008;
+
+#[test]
+fn root_a_mixed_cluster_builds_and_runs_each_platform_on_its_own_nodes() {
+    with_cluster(1, 2, async |test| tell(test, "platforms builds placement", &[]).await);
+}
+
+#[test]
+fn root_the_platforms_of_a_built_image_outlive_its_manager() {
+    with_cluster(3, 1, async |test| tell(test, "platforms survival", &[]).await);
+}
 
 #[test]
 fn root_secrets_and_configs_reach_only_their_nodes_in_each_version() {
@@ -296,6 +309,13 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
         "restart" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();
+        }
+        // The daemon inherits the personality of this thread, and is a node of 32 bits until its next start.
+        "narrow" => {
+            test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
+            let usual = personality::set(Persona::from_bits_retain(PER_LINUX32)).unwrap();
+            test.cluster_mut().restart_daemon(host).await.unwrap();
+            personality::set(usual).unwrap();
         }
         "crash" => {
             test.cluster_mut().host_mut(host).unwrap().kill_daemon().await.unwrap();

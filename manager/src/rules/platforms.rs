@@ -77,7 +77,7 @@ fn demands_of(state: &State, user: &ImageUser) -> Vec<(Platform, Demand)> {
         let demand = if has_data { Demand::Required } else { Demand::Useful };
         // A node that is drained with its data is expected back.
         let counts = has_data || node.spec.availability != Availability::Drain;
-        Some((node.platform()?, demand)).filter(|_| counts)
+        counts.then_some((node.platform()?, demand))
     };
     allowed_nodes(state, &user.constraints).into_iter().filter_map(demand).collect()
 }
