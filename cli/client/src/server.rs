@@ -7,7 +7,9 @@ pub use crate::args::playground::{DIR_DEFAULT, Place, PlaygroundCommand};
 pub use crate::commands::print;
 pub use crate::doctor::report::{Check, Examination, Examine, Finding, Status, quoted};
 pub use crate::error::{CliError, INTERRUPTED, Result};
-pub use crate::installed::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
+pub use crate::installed::{
+    DOCKER_STAND_IN, DOCKER_STAND_IN_PATH, LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS,
+};
 pub use crate::local_time::absolute as absolute_time;
 pub use crate::render::human::size as human_size;
 

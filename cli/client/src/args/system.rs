@@ -112,7 +112,7 @@ pub(crate) enum ContextCommand {
     Update(ContextFlags),
     /// Print the name of the current context
     Show,
-    /// Set the current context
+    /// Set the current context; that of `docker` stays as it is
     Use {
         /// Name of the context
         #[arg(value_name = "CONTEXT")]

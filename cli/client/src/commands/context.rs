@@ -4,11 +4,10 @@ use crate::archive::{self, pack};
 use crate::args::GlobalFlags;
 use crate::args::system::{ContextCommand, ContextFlags};
 use crate::commands::{for_each, inspect_each, print};
-use crate::connection::config::{self, ConfigFile};
 use crate::connection::context::{self, Context, DEFAULT};
 use crate::connection::dial::{Dialer, Endpoint};
 use crate::connection::tls::{self, TlsFiles};
-use crate::connection::{current_context, default_endpoint, host_variable};
+use crate::connection::{choice, config, current_context, default_endpoint, host_variable};
 use crate::error::{CliError, Result};
 use crate::json::text;
 use crate::render::list::{self, ListStyle};
@@ -43,7 +42,7 @@ pub(crate) async fn dispatch(flags: &GlobalFlags, command: ContextCommand) -> Re
         }
         ContextCommand::Use { name } => {
             load(flags, &name)?;
-            choose(&name)?;
+            choice::choose(&name)?;
             eprintln!("Current context is now \"{name}\"");
             warn_of_variable();
             print(&format!("{name}\n"))
@@ -124,18 +123,9 @@ fn from_options(flags: &GlobalFlags, options: &[String]) -> Result<Context> {
     Context::new(DEFAULT, &Endpoint { host, tls: Some(tls) })
 }
 
-pub(crate) fn choose(name: &str) -> Result<()> {
-    let mut file = ConfigFile::load()?;
-    match name {
-        DEFAULT => file.content.remove("currentContext"),
-        _ => file.content.insert("currentContext".to_owned(), name.into()),
-    };
-    file.save()
-}
-
 pub(crate) fn warn_of_variable() {
-    let name = host_variable();
-    if config::variable(name).is_some() {
+    let mut names = [host_variable(), "DOCKER_CONTEXT"].into_iter();
+    if let Some(name) = names.find(|name| config::variable(name).is_some()) {
         eprintln!("Warning: {name} overrides the active context: unset it, or use --context");
     }
 }
@@ -155,9 +145,7 @@ fn remove(name: &str, current: &str, force: bool) -> Result<()> {
 
 /// Removes a context, even the current one.
 pub(crate) fn forget(name: &str) -> Result<()> {
-    if config::setting("currentContext") == name {
-        choose(DEFAULT)?;
-    }
+    choice::withdraw(name)?;
     context::remove(name)
 }
 

@@ -1,5 +1,6 @@
 //! Which daemon a command talks to: flags first, then the environment, then the user's current context.
 
+pub(crate) mod choice;
 pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod dial;
@@ -13,7 +14,6 @@ pub(crate) mod tunnel;
 
 use crate::args::GlobalFlags;
 use crate::error::Result;
-use crate::json::text;
 use crate::program::program_name;
 use config::variable;
 use dial::Endpoint;
@@ -32,8 +32,7 @@ pub(crate) fn current_context(flags: &GlobalFlags) -> String {
     let name = match &flags.context {
         Some(name) => name.clone(),
         None if flags.host.is_some() || variable(host_variable()).is_some() => String::new(),
-        None => variable("DOCKER_CONTEXT")
-            .unwrap_or_else(|| text(config::setting("currentContext")).to_owned()),
+        None => variable("DOCKER_CONTEXT").unwrap_or_else(choice::chosen),
     };
     if name.is_empty() { context::DEFAULT.to_owned() } else { name }
 }

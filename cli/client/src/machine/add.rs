@@ -2,6 +2,7 @@
 
 use super::binary::Binaries;
 use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
+use super::docker;
 use super::health::absence;
 use super::progress::{describe, failure, say, wait_for};
 use super::remote::{INACTIVE, Machine};
@@ -107,6 +108,10 @@ async fn add_one(
     if args.role == Role::Manager && !is_manager {
         let hint = format!("`shoal node promote {}` makes it a manager", node.id);
         return Err(CliError::Refused(format!("it is already a worker: {hint}")));
+    }
+    if args.role == Role::Manager {
+        // The context may be moved here later.
+        docker::provide(machine).await;
     }
     wait_for("the node to be ready", READY_MAX, async || {
         let node = cluster.node(&node.id).await?;

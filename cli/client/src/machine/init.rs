@@ -2,10 +2,12 @@
 
 use super::binary::Binaries;
 use super::cluster::Cluster;
+use super::docker::{self, Answerer};
 use super::progress::failure;
 use super::remote::{INACTIVE, Machine};
 use crate::args::machine::MachineInitArgs;
 use crate::commands::{authority, context as contexts, print, swarm};
+use crate::connection::choice;
 use crate::connection::context::{self, Context};
 use crate::connection::dial::Endpoint;
 use crate::destination::Destination;
@@ -28,13 +30,14 @@ pub(super) async fn init(args: MachineInitArgs) -> Result<()> {
             .map_err(|error| CliError::Refused(format!("{error}: choose another with --name")))?;
     }
     let plan = Plan { destination: &destination, context: &name, is_saved, request, binaries };
-    plan.carry_out().await.map_err(|error| failure(&destination.host, &error))?;
-    contexts::choose(&name)?;
+    let answerer = plan.carry_out().await.map_err(|error| failure(&destination.host, &error))?;
+    choice::choose(&name)?;
     contexts::warn_of_variable();
     print(&format!(
-        "The cluster is ready. `shoal` and `docker` now use its context, \"{name}\"; \
+        "The cluster is ready. `shoal` now uses its context, \"{name}\"; \
          `shoal context use default` switches back.\n\
-         Add machines with `shoal machine add USER@HOST`.\n"
+         {}Add machines with `shoal machine add USER@HOST`.\n",
+        docker::offer(&name, &destination.url(), answerer)
     ))
 }
 
@@ -48,7 +51,7 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    async fn carry_out(&self) -> Result<()> {
+    async fn carry_out(&self) -> Result<Option<Answerer>> {
         let machine = Machine::connect(self.destination, &self.destination.host).await?;
         if !(machine.facts.is_daemon_running && self.is_founded(&machine).await?) {
             machine.install(&self.binaries).await?;
@@ -70,7 +73,8 @@ impl Plan<'_> {
             }
             Ok(())
         };
-        within(FOUND_MAX, finish).await
+        within(FOUND_MAX, finish).await?;
+        Ok(docker::provide(&machine).await)
     }
 
     async fn is_founded(&self, machine: &Machine) -> Result<bool> {

@@ -7,6 +7,7 @@
 mod add;
 mod binary;
 mod cluster;
+mod docker;
 mod health;
 mod init;
 mod progress;

@@ -5,7 +5,9 @@ use super::files::{self, Layout};
 use super::system::{self, GROUP, Installation, OWN_BINARY, UNIT, Unit};
 use crate::doctor::setup::DaemonSetup;
 use nix::mount::{MntFlags, umount2};
-use shoal_client::server::{CliError, Result, UninstallArgs};
+use shoal_client::server::{
+    CliError, DOCKER_STAND_IN, DOCKER_STAND_IN_PATH, Result, UninstallArgs,
+};
 use shoal_model::error::chain;
 use shoal_overlay_net::{InstanceTag, LocalNet, OverlayHandle};
 use std::io;
@@ -37,6 +39,7 @@ pub(crate) async fn uninstall(args: &UninstallArgs, setup: &DaemonSetup) -> Resu
             "this machine stays a node of its cluster, and is down until Shoal is installed again",
         );
     }
+    remove_each(&mut changes, docker_stand_in().into_iter())?;
     if !installation.is_packaged {
         remove_files(&mut changes, &layout)?;
     }
@@ -132,6 +135,12 @@ fn remove_files(changes: &mut Changes, layout: &Layout) -> Result<()> {
     let binary = layout.binary_path();
     let left = ["new", "previous"].map(|suffix| binary.with_extension(suffix));
     remove_each(changes, left.into_iter().chain([binary])).map(drop)
+}
+
+/// The `docker` that `shoal machine` has put here, unless another program has taken its place.
+fn docker_stand_in() -> Option<PathBuf> {
+    let content = std::fs::read(DOCKER_STAND_IN_PATH).ok()?;
+    (content == DOCKER_STAND_IN.as_bytes()).then(|| DOCKER_STAND_IN_PATH.into())
 }
 
 /// Returns whether any of the files existed.

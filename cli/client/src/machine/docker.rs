@@ -1,0 +1,50 @@
+//! Lets Docker's client reach a manager over ssh, for those who ask for it with `docker --context`.
+
+use super::progress::describe;
+use super::remote::Machine;
+use crate::connection::{SHOAL_SOCKET, choice};
+use crate::error::{CliError, Result};
+use crate::installed::{DOCKER_STAND_IN, DOCKER_STAND_IN_PATH};
+
+/// What answers when Docker's client logs in to a machine and runs `docker` there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answerer {
+    StandIn,
+    /// The machine has a Docker of its own, which has to be told of Shoal's socket.
+    Docker,
+}
+
+/// Gives a machine without `docker` the stand-in. The cluster works without it, so a failure is only a warning.
+pub(super) async fn provide(machine: &Machine) -> Option<Answerer> {
+    let warn = |error: &CliError| machine.say(&format!("WARNING: {}", describe(error)));
+    try_provide(machine).await.inspect_err(warn).ok()
+}
+
+async fn try_provide(machine: &Machine) -> Result<Answerer> {
+    let lines = shlex::try_join(DOCKER_STAND_IN.lines());
+    let lines = lines.map_err(|err| CliError::Usage(err.to_string()))?;
+    let script = format!(
+        "PATH=$PATH:/snap/bin; file={DOCKER_STAND_IN_PATH}; text() {{ printf '%s\\n' {lines}; }}; \
+         if ! command -v docker >/dev/null && [ ! -e $file ]; then \
+         text >$file.new && chmod 755 $file.new && mv $file.new $file || exit; fi; \
+         if [ ! -x /usr/bin/docker ] && [ ! -x /snap/bin/docker ] && text | cmp -s - $file; \
+         then echo stand-in; fi"
+    );
+    let said = machine.run("let Docker's client in", &script).await?;
+    Ok(if said.trim() == "stand-in" { Answerer::StandIn } else { Answerer::Docker })
+}
+
+/// Tells the user where `docker` goes now, and how it reaches the daemon at `url`, which `context` names.
+pub(super) fn offer(context: &str, url: &str, answerer: Option<Answerer>) -> String {
+    if choice::dockers() == context {
+        return "WARNING: this is also the current context of `docker`, so `docker compose up` would \
+                go to the server. `docker context use default` changes that, and `shoal` stays here.\n"
+            .to_owned();
+    }
+    let flag = match answerer {
+        Some(Answerer::StandIn) => format!("--context {context}"),
+        Some(Answerer::Docker) => format!("--host {url}{SHOAL_SOCKET}"),
+        None => return String::new(),
+    };
+    format!("`docker` stays as it is. It reaches the cluster with `docker {flag} service ls`.\n")
+}
