@@ -2,8 +2,9 @@
 
 use crate::args::GlobalFlags;
 use crate::connection::dial::Dialer;
+use crate::connection::managers::{Managers, Origin};
 use crate::connection::pool;
-use crate::connection::{self, config};
+use crate::connection::{self, config, context};
 use crate::error::{CliError, Result};
 use base64::Engine as _;
 use futures_util::future::BoxFuture;
@@ -56,6 +57,9 @@ enum FarEnd {
 pub(crate) struct Client {
     /// The machine that flags, environment or context name. Commands about one machine go nowhere else.
     pub(crate) dialer: Arc<Dialer>,
+    /// What a stored context with an `ssh://` address knows of its cluster.
+    pub(crate) managers: Option<Arc<Managers>>,
+    target: Target,
     pub(crate) context: String,
     pub(crate) api_version: String,
     debug: bool,
@@ -68,11 +72,27 @@ pub(crate) struct Client {
     has_had_answer: Arc<AtomicBool>,
 }
 
+/// Where the requests of a client go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    /// To its dialer, which the user has named.
+    Machine,
+    /// To whichever of its managers answers.
+    Cluster,
+    /// To its dialer, which was chosen among the managers.
+    Manager,
+}
+
 impl Client {
+    /// A client for the one machine that the user has named.
     pub(crate) fn new(flags: &GlobalFlags) -> Result<Self> {
         let context = connection::current_context(flags);
+        let dialer = Arc::new(Dialer::new(&connection::endpoint(flags, &context)?)?);
+        let is_stored = context != context::DEFAULT;
         Ok(Self {
-            dialer: Arc::new(Dialer::new(&connection::endpoint(flags, &context)?)?),
+            managers: is_stored.then(|| Managers::of(&context, &dialer)).flatten(),
+            target: Target::Machine,
+            dialer,
             context,
             api_version: config::variable("DOCKER_API_VERSION")
                 .unwrap_or_else(|| API_VERSION.to_owned()),
@@ -88,6 +108,8 @@ impl Client {
     pub(crate) fn untrusted(dialer: Dialer) -> Self {
         Self {
             dialer: Arc::new(dialer),
+            managers: None,
+            target: Target::Machine,
             context: String::new(),
             api_version: API_VERSION.to_owned(),
             debug: false,
@@ -101,6 +123,67 @@ impl Client {
     /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are reused.
     pub(crate) fn limited(self, limit: Limit) -> Self {
         Self { limit: Some(limit), ..self }
+    }
+
+    /// A client for requests that any manager can answer. See [`Self::attending`].
+    pub(crate) fn of_cluster(&self) -> Self {
+        Self { target: Target::Cluster, ..self.clone() }
+    }
+
+    /// Undoes [`Self::of_cluster`].
+    pub(crate) fn of_machine(&self) -> Self {
+        Self { target: Target::Machine, ..self.clone() }
+    }
+
+    /// A client that stays with the manager that answers now, for requests that belong together on one machine.
+    pub(crate) async fn of_one_manager(&self) -> Result<Self> {
+        let Some(managers) = self.choice() else { return Ok(self.clone()) };
+        Ok(Self { dialer: managers.manager().await?, target: Target::Manager, ..self.clone() })
+    }
+
+    /// For a client of [one manager](Self::of_one_manager): whether that one is lost, and another has been found.
+    pub(crate) async fn is_replaced(&self) -> bool {
+        match &self.managers {
+            Some(managers) if self.target == Target::Manager => {
+                managers.has_replaced(&self.dialer).await
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether another manager could take over.
+    pub(crate) fn has_other_managers(&self) -> bool {
+        self.choice().is_some_and(|managers| managers.has_others())
+    }
+
+    /// Runs a command, and meanwhile notices within seconds if its manager falls silent.
+    pub(crate) async fn attending<T>(&self, command: impl Future<Output = T>) -> T {
+        let attend = async {
+            match self.choice() {
+                Some(managers) => managers.attend().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = command => outcome,
+            never = attend => match never {},
+        }
+    }
+
+    /// The managers, if this client chooses among them.
+    fn choice(&self) -> Option<&Arc<Managers>> {
+        self.managers.as_ref().filter(|_| self.target == Target::Cluster)
+    }
+
+    async fn send(&self, request: Request<pool::Body>) -> Result<Response<Incoming>> {
+        match (&self.managers, self.target) {
+            (Some(managers), Target::Cluster) => managers.send(request, self.limit).await,
+            (Some(managers), Target::Machine) => {
+                self.dialer.send(request, self.limit).await.map_err(|error| managers.explain(error))
+            }
+            (Some(_), Target::Manager) | (None, _) => self.dialer.send(request, self.limit).await,
+        }
     }
 
     /// A client for the execs and files of a task, through this client's manager.
@@ -329,7 +412,7 @@ impl Call {
         self,
     ) -> Result<BoxStream<'static, Result<T>>> {
         let codec = LinesCodec::new_with_max_length(self.client.answer_bytes_max());
-        let lines = FramedRead::new(StreamReader::new(self.chunks().await?), codec);
+        let lines = FramedRead::new(StreamReader::new(self.followed().await?), codec);
         Ok(lines.map(|line| decode(line.map_err(protocol)?.as_bytes())).boxed())
     }
 
@@ -347,6 +430,16 @@ impl Call {
 
     pub(crate) async fn chunks(self) -> Result<Chunks> {
         Ok(self.headers_and_chunks().await?.1)
+    }
+
+    /// Like [`Self::chunks`], for a stream that may be silent for long. It fails once another manager has taken over.
+    pub(crate) async fn followed(self) -> Result<Chunks> {
+        let (mut head, body) = self.response().await?.into_parts();
+        let chunks = body.into_data_stream().map_err(io::Error::other).boxed();
+        Ok(match head.extensions.remove::<Origin>() {
+            Some(origin) => origin.attend(chunks),
+            None => chunks,
+        })
     }
 
     /// Sends the request and takes over its connection, for `attach` and `exec`.
@@ -391,8 +484,8 @@ impl Call {
             if self.client.debug {
                 eprintln!("{} {} at {}", request.method(), request.uri(), self.client.dialer.host);
             }
-            let Client { dialer, far_end, limit, .. } = &self.client;
-            let Some(far_end) = far_end else { return dialer.send(request, *limit).await };
+            let Client { dialer, far_end, .. } = &self.client;
+            let Some(far_end) = far_end else { return self.client.send(request).await };
             let carrier = Box::new(self.client.tunnel_to(far_end).await?);
             pool::exchange(&dialer.host, connection::tunnel::through(carrier), request).await
         })

@@ -1,9 +1,12 @@
 //! Where `ssh` logs in.
 
+use shoal_wire::docker::node::Node;
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
+/// The label of a node that says where ssh reaches its machine, as `[USER@]HOST[:PORT]`.
+pub(crate) const SSH_LABEL: &str = "shoal.ssh";
 /// The longest name in DNS.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -21,6 +24,14 @@ pub(crate) struct Destination {
 pub(crate) struct InvalidDestination;
 
 impl Destination {
+    /// Where a node's label leads. A node that has joined by hand has none, and is tried at its address as `user`.
+    pub(crate) fn of_node(node: &Node, user: Option<&str>) -> Result<Self, InvalidDestination> {
+        match node.spec.labels.get(SSH_LABEL) {
+            Some(label) => label.parse(),
+            None => Ok(Self { user: user.map(str::to_owned), ..node.status.addr.parse()? }),
+        }
+    }
+
     /// The last arguments of `ssh` before the command.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let user = self.user.iter().map(|user| format!("-l{user}"));

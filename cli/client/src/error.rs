@@ -19,11 +19,11 @@ pub enum CliError {
     #[error("Error response from daemon: {message}")]
     Daemon { status: StatusCode, code: ErrorCode, message: String },
     /// There is no answer at all.
-    #[error(
-        "cannot connect to the shoal daemon at {socket}: {cause}\nIs it running? Start it with \
-         `shoal daemon`, or specify its socket with `--host unix://PATH`."
-    )]
+    #[error("cannot connect to the shoal daemon at {socket}: {cause}\n{}", advice(.socket))]
     Connect { socket: String, cause: String },
+    /// No manager of the context's cluster answers. The text names each, with the reason.
+    #[error("{0}")]
+    NoManager(String),
     /// The socket's file, or a directory above it, is closed to this user.
     #[error(
         "permission denied while trying to connect to the daemon at {socket}\nOnly root and the \
@@ -139,6 +139,7 @@ impl CliError {
             Self::Usage(_) => 125,
             Self::Daemon { .. }
             | Self::Connect { .. }
+            | Self::NoManager(_)
             | Self::Denied { .. }
             | Self::Refused(_)
             | Self::EmptyName
@@ -156,6 +157,15 @@ impl CliError {
             return None;
         }
         Some(with_own_hints(&chain(self)))
+    }
+}
+
+/// What to do about a daemon that can't be reached. Starting one on this computer helps only if it belongs here.
+fn advice(address: &str) -> &'static str {
+    if address.starts_with("unix://") {
+        "Is it running? Start it with `shoal daemon`, or specify its socket with `--host unix://PATH`."
+    } else {
+        "Is it running? Check that the machine is up and can be reached, and run `systemctl status shoal` there."
     }
 }
 

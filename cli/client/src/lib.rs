@@ -10,6 +10,8 @@
 //!   `render` turns the answers into text.
 //! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it. Over ssh, all connections
 //!   to a machine share one login and one session.
+//! * `commands::scope` says whether a command is about one machine or about the cluster. For the cluster,
+//!   `connection::managers` finds a manager that answers, among those that `connection::roster` has stored.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
 //! * `archive` packs and unpacks the user's files.
 //! * `doctor` checks a daemon and its cluster without changing them. See docs/reference/doctor.md.
@@ -28,6 +30,8 @@
 //! # Invariants
 //!
 //! * After any failure of `machine`, running the same command again finishes the job.
+//! * A command about one machine goes to no other. No change is sent to a manager that has not shown the context's
+//!   cluster, and none is repeated unless that is safe.
 //! * The output of another machine is bounded, and never becomes part of a command.
 //! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no request of the page
 //!   until the daemon has confirmed that limit.

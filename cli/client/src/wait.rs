@@ -16,6 +16,10 @@ const WATCH_PERIOD: Duration = Duration::from_millis(500);
 const RETRY_PERIOD: Duration = Duration::from_millis(250);
 /// How long a request is repeated. That is long enough for an election.
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// A stream that breaks this often in a row, each time before it is [`STREAM_AGE_MIN`] old, has another fault than its
+/// manager.
+const BREAKS_MAX: usize = 5;
+const STREAM_AGE_MIN: Duration = Duration::from_secs(10);
 
 /// The result of one look at what a command waits for.
 pub(crate) enum Look<T> {
@@ -114,6 +118,30 @@ pub(crate) async fn retry_for<T>(
     wait_until(Changes::every(RETRY_PERIOD), attempt).await
 }
 
+/// Calls `follow`, which reads a stream to its end, and again each time the stream ends because its manager is lost. It
+/// gives up if no manager answers for 30 s.
+pub(crate) async fn resuming(
+    client: &Client,
+    mut follow: impl AsyncFnMut() -> Result<()>,
+) -> Result<()> {
+    let mut breaks = 0;
+    loop {
+        let began = Instant::now();
+        let outcome = follow().await;
+        breaks = if began.elapsed() < STREAM_AGE_MIN { breaks + 1 } else { 0 };
+        let is_lost = match &outcome {
+            _ if breaks == BREAKS_MAX || !client.has_other_managers() => false,
+            // A daemon that stops ends its streams as if they were complete.
+            Ok(()) => client.of_one_manager().await?.is_replaced().await,
+            Err(error) => is_retryable(error, client.has_had_answer()),
+        };
+        if !is_lost {
+            return outcome;
+        }
+        retry(client, || client.get(&["nodes"]).send()).await?;
+    }
+}
+
 /// Fails if `work` takes longer than `limit`.
 pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     let late = |_| Err(CliError::Refused(format!("no answer within {} s", limit.as_secs())));
@@ -135,7 +163,7 @@ pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
 /// probably wrong, and the user should hear that at once.
 pub(crate) const fn is_retryable(error: &CliError, has_answered: bool) -> bool {
     match error {
-        CliError::Connect { .. } | CliError::Protocol(_) => has_answered,
+        CliError::Connect { .. } | CliError::NoManager(_) | CliError::Protocol(_) => has_answered,
         _ => matches!(error.code(), Some(ErrorCode::Unavailable | ErrorCode::OutcomeUnknown)),
     }
 }

@@ -12,7 +12,7 @@ pub const LABEL_STACK: &str = shoal_model::netstate::STACK_LABEL;
 pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 
 /// What the files of a stack declare. A volume is no object of its own: its options are in each mount.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Stack {
     pub name: String,
     /// The networks that at least one service is attached to.
@@ -45,7 +45,7 @@ impl Network {
 }
 
 /// A secret or a config.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Secret {
     pub kind: SecretKind,
     pub name: String,
@@ -56,7 +56,7 @@ pub struct Secret {
 }
 
 /// A service of a stack.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Service {
     pub name: String,
     /// Where the service is declared, as `FILE:LINE`.
@@ -76,7 +76,7 @@ impl Service {
 }
 
 /// An entry of `depends_on`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Dependency {
     pub service: String,
     pub condition: Condition,

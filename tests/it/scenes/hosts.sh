@@ -16,7 +16,12 @@ docker context use copy
 works shoal
 DOCKER_CONTEXT=absent refused 'not found' ours/docker ps
 refused 'in use' shoal context rm copy
+# From its first choice on, `shoal` has a current context of its own.
+shoal context use near
+prints near shoal context show
+prints copy ours/docker context show
 shoal context rm -f copy
+shoal context use default
 prints $'default\nnear' docker context ls -q
 
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.

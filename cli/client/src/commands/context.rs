@@ -6,6 +6,7 @@ use crate::args::system::{ContextCommand, ContextFlags};
 use crate::commands::{for_each, inspect_each, print};
 use crate::connection::context::{self, Context, DEFAULT};
 use crate::connection::dial::{Dialer, Endpoint};
+use crate::connection::roster::Roster;
 use crate::connection::tls::{self, TlsFiles};
 use crate::connection::{choice, config, current_context, default_endpoint, host_variable};
 use crate::error::{CliError, Result};
@@ -97,6 +98,7 @@ fn store(flags: &GlobalFlags, mut context: Context, changes: &ContextFlags) -> R
         let mut new = from_options(flags, &changes.docker)?;
         context.meta["Endpoints"]["docker"] = new.meta["Endpoints"]["docker"].take();
         context.files = new.files;
+        Roster::forget(&changes.name);
     }
     context.save_as(&changes.name)
 }
@@ -179,6 +181,10 @@ fn details(name: &str, Context { mut meta, files }: Context) -> Value {
     };
     let files: Vec<_> = files.into_keys().collect();
     meta["TLSMaterial"] = if files.is_empty() { json!({}) } else { json!({"docker": files}) };
+    let roster = Roster::load(name, text(&meta["Endpoints"]["docker"]["Host"]));
+    if !roster.managers.is_empty() {
+        meta["Cluster"] = json!({"ID": roster.cluster_id, "Managers": roster.managers});
+    }
     meta["Storage"] = json!({"MetadataPath": place("meta"), "TLSPath": place("tls")});
     meta
 }

@@ -10,12 +10,14 @@ use crate::args::{Cli, Command};
 use crate::client::Client;
 use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
+use crate::commands::scope::Scope;
 use crate::commands::{
     alert, certificate, container, context, copy, image, ingress, inspect, logs, net, network,
     node, registry, remote, route, run, secret, service, stack, stats, status, swarm, system,
     until_interrupted, volume,
 };
 use crate::connection::config;
+use crate::connection::roster::Roster;
 use crate::error::{CliError, Result};
 use shoal_model::secret::SecretKind;
 
@@ -27,8 +29,24 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
         Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),
-        command => on_daemon(&Client::new(&flags)?, command).await,
+        command => in_scope(&Client::new(&flags)?, command).await,
     }
+}
+
+/// Sends a command to the machine or to the cluster, and keeps what the context knows of the managers true.
+async fn in_scope(machine: &Client, command: Command) -> Result<()> {
+    let scope = Scope::of(&command);
+    let client = match scope {
+        Scope::Machine | Scope::Membership => machine.clone(),
+        Scope::Cluster | Scope::Managers => machine.of_cluster(),
+    };
+    client.attending(Box::pin(on_daemon(&client, command))).await?;
+    match (scope, &client.managers) {
+        (Scope::Membership, Some(_)) => Roster::forget(&client.context),
+        (Scope::Managers, Some(managers)) => managers.refresh().await,
+        _ => {}
+    }
+    Ok(())
 }
 
 async fn on_daemon(client: &Client, command: Command) -> Result<()> {

@@ -2,20 +2,24 @@
 
 use crate::args::system::EventsArgs;
 use crate::client::{Client, protocol};
+use crate::commands::bookmark::Bookmark;
+use crate::commands::scope::are_local_events;
 use crate::commands::{filters, print};
 use crate::error::{CliError, Result};
 use crate::local_time;
-use crate::program::program_name;
 use crate::render::template::Format;
 use crate::spec::parse;
+use crate::wait::resuming;
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_wire::docker::system::{Actor, Event};
 use shoal_wire::v1::event::{self as v1, EVENTS, EventLine, EventsQuery};
+use std::time::SystemTime;
 
 pub(super) async fn events(client: &Client, args: EventsArgs) -> Result<()> {
     let format = args.format.as_deref().map(Format::parse).transpose()?;
+    let is_local = are_local_events(&args);
     let EventsArgs { service, stack, node, .. } = args;
     let query = EventsQuery {
         tail: (args.since.is_none() && args.until.is_none()).then_some(0),
@@ -27,17 +31,31 @@ pub(super) async fn events(client: &Client, args: EventsArgs) -> Result<()> {
         stack,
         node,
     };
-    let is_plain = query.service.is_none() && query.stack.is_none() && query.node.is_none();
-    if args.local || (is_plain && program_name() == "docker") {
+    if is_local {
         return local(client, query, format.as_ref()).await;
     }
+    let mut bookmark = Bookmark::default();
+    resuming(client, async || {
+        of_cluster(client, query.clone(), format.as_ref(), &mut bookmark).await
+    })
+    .await
+}
+
+async fn of_cluster(
+    client: &Client,
+    mut query: EventsQuery,
+    format: Option<&Format>,
+    bookmark: &mut Bookmark,
+) -> Result<()> {
+    bookmark.open(SystemTime::now().into(), &mut query.since, &mut query.tail);
     let mut lines = client.v1(&EVENTS, &[]).query(&query).raw().json_lines().await?;
     let mut is_whole = false;
     while let Some(line) = lines.next().await.transpose()? {
         match line {
+            EventLine::Event(event) if !bookmark.is_new(source(&event), &event.time) => {}
             EventLine::Event(event) => {
                 let event = serde_json::to_value(as_dockers(*event)).map_err(protocol)?;
-                show(event, format.as_ref())?;
+                show(event, format)?;
             }
             EventLine::Silent(it) => {
                 eprintln!("WARNING: the events of node `{}` are missing: {}", it.node, it.error);
@@ -46,6 +64,11 @@ pub(super) async fn events(client: &Client, args: EventsArgs) -> Result<()> {
         }
     }
     is_whole.then_some(()).ok_or_else(|| CliError::Protocol("the events were cut off".to_owned()))
+}
+
+/// Whose clock has given the event its time.
+fn source(event: &v1::Event) -> String {
+    format!("{} {}", event.scope, event.node_id.as_deref().unwrap_or_default())
 }
 
 async fn local(client: &Client, query: EventsQuery, format: Option<&Format>) -> Result<()> {

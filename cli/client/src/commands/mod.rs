@@ -3,6 +3,7 @@
 mod alert;
 pub(crate) mod authority;
 mod backup;
+mod bookmark;
 mod build;
 mod build_delta;
 mod build_parts;
@@ -44,6 +45,7 @@ mod remote;
 mod rollout;
 mod route;
 pub(crate) mod run;
+mod scope;
 mod secret;
 pub(crate) mod service;
 mod service_logs;

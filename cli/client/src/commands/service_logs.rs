@@ -3,10 +3,12 @@
 use crate::args::container::LogFlags;
 use crate::args::service::LogsArgs;
 use crate::client::{Call, Client};
+use crate::commands::bookmark::Bookmark;
 use crate::commands::logs::write_out;
 use crate::commands::short_id;
 use crate::error::{CliError, Result};
 use crate::spec::parse;
+use crate::wait::resuming;
 use futures_util::StreamExt as _;
 use shoal_wire::docker::service::Service;
 use shoal_wire::docker::task::Task;
@@ -14,6 +16,7 @@ use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::log::{
     LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
 };
+use std::time::SystemTime;
 
 pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     let name = args.service.as_str();
@@ -34,9 +37,9 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     if spec.container_spec.tty && !args.raw {
         return Err(CliError::refused("tty service logs only supported with --raw"));
     }
-    let call = client.v1(endpoint, &[name]).query(&query(&args.logs, args.grep.clone())?);
+    let call = |query: &LogsQuery| client.v1(endpoint, &[name]).query(query).raw();
     let mut column = Column::default();
-    print_lines(call.raw(), &args.logs, |line| {
+    print_logs(client, &call, &args.logs, args.grep.clone(), &mut |line| {
         let details =
             if args.details { details(line, args.raw, &service_id) } else { String::new() };
         if args.raw {
@@ -63,11 +66,11 @@ pub(super) async fn of_stack(
     flags: &LogFlags,
     grep: Option<String>,
 ) -> Result<()> {
-    let call = client.v1(&STACK_LOGS, &[stack]).query(&query(flags, grep)?);
+    let call = |query: &LogsQuery| client.v1(&STACK_LOGS, &[stack]).query(query).raw();
     let mut column = Column::default();
-    let head =
+    let mut head =
         |line: &LogLine| column.pad(format!("{}.{}@{}", line.service, place(line), line.node));
-    print_lines(call.raw(), flags, head).await
+    print_logs(client, &call, flags, grep, &mut head).await
 }
 
 fn query(flags: &LogFlags, grep: Option<String>) -> Result<LogsQuery> {
@@ -77,15 +80,34 @@ fn query(flags: &LogFlags, grep: Option<String>) -> Result<LogsQuery> {
 }
 
 /// `head` makes what stands between a line's time and its text.
+async fn print_logs(
+    client: &Client,
+    call: &dyn Fn(&LogsQuery) -> Call,
+    flags: &LogFlags,
+    grep: Option<String>,
+    head: &mut dyn FnMut(&LogLine) -> String,
+) -> Result<()> {
+    let first = query(flags, grep)?;
+    let mut bookmark = Bookmark::default();
+    let mut attempt = async || {
+        let mut query = first.clone();
+        bookmark.open(SystemTime::now().into(), &mut query.since, &mut query.tail);
+        print_lines(call(&query), flags, &mut bookmark, &mut *head).await
+    };
+    if flags.follow { resuming(client, attempt).await } else { attempt().await }
+}
+
 async fn print_lines(
     call: Call,
     flags: &LogFlags,
-    mut head: impl FnMut(&LogLine) -> String,
+    bookmark: &mut Bookmark,
+    head: &mut dyn FnMut(&LogLine) -> String,
 ) -> Result<()> {
     let mut lines = call.json_lines().await?;
     let mut is_complete = true;
     while let Some(line) = lines.next().await.transpose()? {
         match line {
+            LogsLine::Line(line) if !bookmark.is_new(source(&line), &line.time) => {}
             LogsLine::Line(line) => {
                 let time = if flags.timestamps { format!("{} ", line.time) } else { String::new() };
                 let text = format!("{time}{}{}", head(&line), line.text);
@@ -102,6 +124,10 @@ async fn print_lines(
         return Err(CliError::refused("the logs are incomplete, because a node did not answer"));
     }
     Ok(())
+}
+
+fn source(line: &LogLine) -> String {
+    format!("{} {:?}", line.task_id, line.stream)
 }
 
 /// The names of tasks, as wide as the widest so far.

@@ -7,7 +7,7 @@ use crate::args::GlobalFlags;
 use crate::client::Client;
 use crate::commands::departure::{self, unless_too_old};
 use crate::commands::node::change;
-use crate::destination::Destination;
+use crate::destination::{Destination, SSH_LABEL};
 use crate::error::{CliError, Result};
 use crate::membership::membership;
 use crate::wait::{self, within};
@@ -18,8 +18,6 @@ use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::v1::ingress::{INGRESS, IngressStanding};
 use std::sync::Arc;
 
-/// The label of a node that says where ssh reaches its machine, as `[USER@]HOST[:PORT]`.
-const SSH_LABEL: &str = "shoal.ssh";
 const RELAY: &str = "shoal system dial-stdio";
 const NAME_CHARS_MAX: usize = 64;
 
@@ -42,8 +40,9 @@ pub(super) enum Found {
 }
 
 impl Cluster {
+    /// The command stays with the manager that answers first, because it has to know when it restarts that one.
     pub(super) async fn open(flags: &GlobalFlags) -> Result<Self> {
-        let client = Client::new(flags)?;
+        let client = Client::new(flags)?.of_cluster().of_one_manager().await?;
         let destination =
             client.dialer.host.strip_prefix("ssh://").and_then(|rest| rest.parse().ok());
         match destination {
@@ -94,8 +93,14 @@ impl Cluster {
         wait::retry(&self.client, async || within(LOOK_MAX, request()).await).await
     }
 
+    /// The context learns of new managers from each such list.
     pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
-        self.retry(async || self.client.get(&["nodes"]).json().await).await
+        let nodes: Vec<Node> =
+            self.retry(async || self.client.get(&["nodes"]).json().await).await?;
+        if let Some(managers) = &self.client.managers {
+            managers.note_nodes(&nodes);
+        }
+        Ok(nodes)
     }
 
     /// By name or id.
@@ -157,14 +162,10 @@ impl Cluster {
 
     /// A node that has joined by hand is tried at its address, as the user of the context.
     pub(super) fn destination(&self, node: &Node) -> Result<Destination> {
-        let label = node.spec.labels.get(SSH_LABEL);
-        let mut found: Destination = label.unwrap_or(&node.status.addr).parse().map_err(|err| {
+        let user = self.ssh.as_ref().and_then(|ssh| ssh.destination.user.as_deref());
+        Destination::of_node(node, user).map_err(|err| {
             CliError::Refused(format!("its ssh address is invalid: {err}\n{}", how_to_label(node)))
-        })?;
-        if let (None, Some(ssh)) = (label, &self.ssh) {
-            found.user.clone_from(&ssh.destination.user);
-        }
-        Ok(found)
+        })
     }
 
     /// Logs in to a node's machine, and makes sure that it is that node. Whoever may change the node's label chooses the

@@ -37,8 +37,9 @@ async fn try_provide(machine: &Machine) -> Result<Answerer> {
 /// Tells the user where `docker` goes now, and how it reaches the daemon at `url`, which `context` names.
 pub(super) fn offer(context: &str, url: &str, answerer: Option<Answerer>) -> String {
     if choice::dockers() == context {
-        return "WARNING: this is also the current context of `docker`, so `docker compose up` would \
-                go to the server. `docker context use default` changes that, and `shoal` stays here.\n"
+        return "This is also the current context of `docker`, whose commands are not meant for a \
+                server. Run `docker context use default`, and then this command again, if you want \
+                `docker --context` to work.\n"
             .to_owned();
     }
     let flag = match answerer {

@@ -10,6 +10,7 @@ use crate::commands::{authority, context as contexts, print, swarm};
 use crate::connection::choice;
 use crate::connection::context::{self, Context};
 use crate::connection::dial::Endpoint;
+use crate::connection::roster::Roster;
 use crate::destination::Destination;
 use crate::error::{CliError, Result};
 use crate::wait::within;
@@ -62,6 +63,8 @@ impl Plan<'_> {
                 let endpoint = Endpoint { host: self.destination.url(), tls: None };
                 Context::new(self.context, &endpoint)?.save_as(self.context)?;
             }
+            // The machine may have been set up anew, and the context still knows the cluster that was there.
+            Roster::forget(self.context);
             machine.say("creating the cluster");
             within(FOUND_MAX, client.post(&["swarm", "init"]).body(&self.request).send()).await?;
         }
@@ -74,6 +77,10 @@ impl Plan<'_> {
             Ok(())
         };
         within(FOUND_MAX, finish).await?;
+        // Version 0.1.0 made it Docker's current context. A `docker compose up` must not begin to arrive there.
+        if choice::dockers() == self.context {
+            return Ok(None);
+        }
         Ok(docker::provide(&machine).await)
     }
 

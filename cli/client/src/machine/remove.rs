@@ -11,6 +11,7 @@ use crate::args::machine::RemoveArgs;
 use crate::client::protocol;
 use crate::commands::{context as contexts, filtered, print};
 use crate::connection::context::{self, Context};
+use crate::connection::roster::Roster;
 use crate::error::{CliError, Result};
 use shoal_model::NodeId;
 use shoal_wire::docker::node::{Availability, Node, NodeRole, NodeState};
@@ -140,7 +141,10 @@ async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
     }
     let context = &cluster.client.context;
     if cluster.ssh.is_some() && context::exists(context) {
-        Context::load(context)?.with_host(&destination.url()).save_as(context)?;
+        let stored = Context::load(context)?;
+        let roster = Roster::load(context, &stored.endpoint().host);
+        stored.with_host(&destination.url()).save_as(context)?;
+        roster.moved(&destination.url(), &manager.id).save(context);
         say(&format!("context {context}"), &format!("now leads to {destination}"));
     }
     *cluster = next;

@@ -44,7 +44,7 @@ pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> 
     files::require_page(files)?;
     config::choose_dir(flags.config.as_deref());
     let limit = if args.read_only { Limit::ReadOnly } else { Limit::NoSecrets };
-    let client = Client::new(flags)?.limited(limit);
+    let client = Client::new(flags)?.limited(limit).of_cluster();
     // A wrong context is an error here, and not an empty page.
     client.get(&["_ping"]).send().await?;
     let place = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port.unwrap_or(0)));
@@ -57,14 +57,14 @@ pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> 
         client.dialer.host
     );
     print(&format!("{link}\n"))?;
-    let server = Server::new(client, limit, access, files);
+    let server = Server::new(client.clone(), limit, access, files);
     let opening = async {
         if !args.no_open {
             browser::open(&link).await;
         }
     };
     until_interrupted(async {
-        tokio::join!(opening, accept(&listener, &server));
+        tokio::join!(opening, client.attending(accept(&listener, &server)));
         Ok(())
     })
     .await

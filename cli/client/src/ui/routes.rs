@@ -81,7 +81,9 @@ impl Server {
         self.access.check_token(request.headers())?;
         let target = uri.path_and_query().and_then(|it| it.as_str().strip_prefix("/api/"));
         if let Some(target) = target {
-            let call = self.client.call(method.clone(), format!("/{target}"));
+            let client =
+                if is_of_machine(target) { self.client.of_machine() } else { self.client.clone() };
+            let call = client.call(method.clone(), format!("/{target}"));
             if method == Method::GET && request.headers().contains_key(UPGRADE) {
                 return self.sockets.accept(request, stream(call).boxed());
             }
@@ -126,6 +128,17 @@ impl Server {
     }
 }
 
+/// Whether a path of Docker's API is about what one engine holds. That is always the engine of the context's machine.
+fn is_of_machine(target: &str) -> bool {
+    let mut segments = target.split(['/', '?']);
+    let is_version = |segment: &&str| segment.starts_with("v1.");
+    let first = segments.find(|segment| !is_version(segment));
+    matches!(
+        first,
+        Some("containers" | "exec" | "images" | "volumes" | "build" | "system" | "events")
+    )
+}
+
 /// Copies headers by name. So the page can't lift its limit, and a daemon can neither redirect it nor set a cookie.
 async fn forward(mut call: Call, request: Request<Incoming>) -> crate::error::Result<Answer> {
     let (head, body) = request.into_parts();
@@ -149,7 +162,7 @@ fn boxed(body: Incoming) -> crate::connection::pool::Body {
 
 async fn stream(call: Call) -> Result<Source, Failure> {
     let exit_code = std::future::ready(Ok(None)).boxed();
-    Ok(Source { output: call.chunks().await?, input: None, exit_code })
+    Ok(Source { output: call.followed().await?, input: None, exit_code })
 }
 
 async fn read_json<T: DeserializeOwned>(

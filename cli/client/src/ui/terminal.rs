@@ -55,7 +55,7 @@ pub(super) async fn open(client: Client, query: String) -> Result<Source, Failur
             let task = client.v1(&CHOOSE_TASK, &[&name]).send().await?;
             (client.of_task(&task.id), task.container_id)
         }
-        (None, Some(container)) => (client, container),
+        (None, Some(container)) => (client.of_machine(), container),
         _ => return Err(Failure::invalid("invalid query: expected either `task` or `container`")),
     };
     let config = ExecCreate {

@@ -1,5 +1,6 @@
 //! `deploy` and `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
 
+use super::builds::DueBuild;
 use super::files::{self, Loaded};
 use super::objects::warn;
 use super::{builds, exposure, images, readiness, release, rights, summary, watch};
@@ -8,6 +9,7 @@ use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
 use crate::spec::parse;
+use crate::wait::retry;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use shoal_compose::{Condition, Service, Stack};
 use shoal_model::secret::SecretKind;
@@ -15,62 +17,123 @@ use shoal_model::traefik::label_key;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
-    DEPLOY, Dependency, DependencyCondition, DeployOptions, DeployRequest, Deployed, StackNetwork,
-    StackSecret, StackService, StackVersion,
+    CONTENT, ContentQuery, DEPLOY, Dependency, DependencyCondition, DeployOptions, DeployRequest,
+    Deployed, StackNetwork, StackSecret, StackService, StackVersion,
 };
 
 /// Without `name`, the stack has the name that Compose would give the project.
 pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<String>) -> Result<()> {
     let options = DeployOptions { canary: args.canary, ..watch::options(&args.wait)? };
     let is_chosen_here = name.is_none() || args.files.compose_file.is_empty();
-    let Loaded { mut stack, file, names, folder, foreign_files, private_files } =
-        files::stack(&args.files, name)?;
-    let name = stack.name.clone();
+    let mut loaded = files::stack(&args.files, name)?;
+    let name = loaded.stack.name.clone();
     if is_chosen_here && !args.wait.quiet {
-        eprintln!("Stack {name}, from {}", names.join(" and "));
+        eprintln!("Stack {name}, from {}", loaded.names.join(" and "));
     }
     if options.plan {
-        print(&rights::of_stack(&stack, &foreign_files))?;
+        print(&rights::of_stack(&loaded.stack, &loaded.foreign_files))?;
     }
-    check_prune(&stack, &options)?;
+    check_prune(&loaded.stack, &options)?;
     if let Some(text) = &args.promote_after {
-        set_promotion(&mut stack, text)?;
+        set_promotion(&mut loaded.stack, text)?;
     }
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile is not overwritten.
     let (before, present, due) = tokio::try_join!(
         newest_version(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
-        builds::due(client, args, &stack.services),
+        builds::due(client, args, &loaded.stack.services),
     )?;
-    exposure::warnings(due.iter().map(|due| &due.build), &private_files).iter().for_each(warn);
-    // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
-    let (release, build_log) = if options.plan {
-        print(&builds::plan(&due))?;
-        Default::default()
-    } else {
-        let release = release::of_folder(&folder, args.message.as_deref());
-        (release, builds::run(client, args, &due).await?)
-    };
-    let built = images::Built {
-        images: builds::images(&due),
-        platforms: builds::platforms(&due),
-        is_planned: options.plan,
-    };
-    readiness::warnings(client, &stack.services, &built).await.iter().for_each(warn);
-    // The user's credentials may always be sent to the daemon that this client talks to.
-    let credentials = |image: &str| registry::credentials(image).unwrap_or_default();
-    images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built, credentials)
-        .await?;
-    let printed = std::mem::take(&mut stack.warnings);
-    let objects = request(stack, args.with_registry_auth)?;
+    exposure::warnings(due.iter().map(|due| &due.build), &loaded.private_files)
+        .iter()
+        .for_each(warn);
     let follows = before.as_ref().map(|version| version.deployment_id.clone()).unwrap_or_default();
-    let request = DeployRequest { follows, file, options, release, build_log, ..objects };
-    let mut deployed = send(client, &name, request).await.map_err(refusal)?;
-    drop_repeated(&mut deployed.warnings, &printed);
+    let draft = Draft { args, loaded: &loaded, options, present, follows };
+    let mut deployed = draft.hand_over(client, due).await?;
+    drop_repeated(&mut deployed.warnings, &loaded.stack.warnings);
     images::name_unbuilt(&mut deployed.services);
     let outcome = summary::Outcome::of(&deployed, before.map(|version| version.version));
     watch::report(client, &name, deployed, &args.wait).await?;
     summary::show(client, &name, &outcome, &args.wait).await
+}
+
+/// A version that the leader does not have yet.
+struct Draft<'a> {
+    args: &'a DeployArgs,
+    loaded: &'a Loaded,
+    options: DeployOptions,
+    /// The cluster's services.
+    present: Vec<docker::Service>,
+    /// The stack's newest deployment when the command began. The leader takes only one successor of it, so sending the
+    /// version again never commits it twice.
+    follows: String,
+}
+
+impl Draft<'_> {
+    /// Builds and commits through one manager, because that one has the images. If it is lost, the next one builds.
+    async fn hand_over(&self, client: &Client, mut due: Vec<DueBuild>) -> Result<Deployed> {
+        let stack = &self.loaded.stack;
+        loop {
+            let manager = client.of_one_manager().await?;
+            let request = self.build(&manager, &due).await;
+            let is_sent = request.is_ok() && !self.options.plan;
+            let answer = match request {
+                Ok(request) => send(&manager, &stack.name, request).await.map_err(refusal),
+                Err(error) => Err(error),
+            };
+            if answer.is_ok() || !manager.is_replaced().await {
+                return answer;
+            }
+            if is_sent && let Some(deployed) = retry(client, || self.committed(client)).await? {
+                return Ok(deployed);
+            }
+            eprintln!(
+                "The manager was lost before it had committed the stack, so this begins again"
+            );
+            due = builds::due(client, self.args, &stack.services).await?;
+        }
+    }
+
+    async fn build(&self, client: &Client, due: &[DueBuild]) -> Result<DeployRequest> {
+        let args = self.args;
+        let options = self.options.clone();
+        // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
+        let (release, build_log) = if options.plan {
+            print(&builds::plan(due))?;
+            Default::default()
+        } else {
+            let release = release::of_folder(&self.loaded.folder, args.message.as_deref());
+            (release, builds::run(client, args, due).await?)
+        };
+        let mut stack = self.loaded.stack.clone();
+        let built = images::Built {
+            images: builds::images(due),
+            platforms: builds::platforms(due),
+            is_planned: options.plan,
+        };
+        readiness::warnings(client, &stack.services, &built).await.iter().for_each(warn);
+        // The user's credentials may always be sent to the daemon that this client talks to.
+        let credentials = |image: &str| registry::credentials(image).unwrap_or_default();
+        let services = &mut stack.services;
+        images::pin_all(client, args.resolve_image, services, &self.present, &built, credentials)
+            .await?;
+        let objects = request(stack, args.with_registry_auth)?;
+        let follows = self.follows.clone();
+        let file = self.loaded.file.clone();
+        Ok(DeployRequest { follows, file, options, release, build_log, ..objects })
+    }
+
+    /// In place of an answer that was lost: the stack's new version, if it has one with this file.
+    async fn committed(&self, client: &Client) -> Result<Option<Deployed>> {
+        let name = self.loaded.stack.name.as_str();
+        let newest = newest_version(client, name).await?;
+        let Some(newest) = newest.filter(|newest| newest.deployment_id != self.follows) else {
+            return Ok(None);
+        };
+        let StackVersion { version, deployment_id, .. } = newest;
+        let content = client.v1(&CONTENT, &[name]).query(&ContentQuery { version }).send().await?;
+        let deployed = Deployed { version, deployment_id, ..Deployed::default() };
+        Ok((content.file == self.loaded.file).then_some(deployed))
+    }
 }
 
 /// `None` if the stack has none yet.

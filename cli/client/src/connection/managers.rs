@@ -1,0 +1,391 @@
+//! Sends the requests about a cluster to a manager that answers, and turns to another when that one is lost.
+//!
+//! *Invariants:* no answer is used, and no change is sent, before the manager has shown that it is of the context's
+//! cluster. A request that may change something is sent once, and is never abandoned here. Only for the context's own
+//! machine may `ssh` ask the user about a host key.
+
+use super::dial::{Dialer, Endpoint};
+use super::pool::Body;
+use super::probe::{News, probe};
+use super::race::{Race, race};
+use super::roster::{self, Roster};
+use crate::error::{CliError, Result};
+use futures_util::future::{BoxFuture, Shared, WeakShared, maybe_done};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, StreamExt as _};
+use hyper::body::{Body as _, Bytes, Incoming};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
+use shoal_model::error::chain;
+use shoal_wire::docker::node::Node;
+use shoal_wire::v1::limit::Limit;
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// A manager that has sent nothing for this long is asked whether it is still there.
+const QUIET_MAX: Duration = Duration::from_millis(1_500);
+/// How often a command that runs long renews the list of managers, at least.
+const REFRESH_PERIOD: Duration = Duration::from_secs(30);
+const REFRESH_MAX: Duration = Duration::from_secs(3);
+const LOOK_PERIOD: Duration = Duration::from_millis(250);
+
+type Finding = BoxFuture<'static, std::result::Result<Arc<Dialer>, Unanswered>>;
+type Chunks = BoxStream<'static, io::Result<Bytes>>;
+
+/// Why a search has found no manager. All requests that wait for it get a copy.
+#[derive(Clone)]
+struct Unanswered(String);
+
+/// The managers of one context.
+pub(crate) struct Managers {
+    context: String,
+    /// The context's own machine.
+    home: Arc<Dialer>,
+    /// `None` until the first search has succeeded.
+    current: watch::Sender<Option<Arc<Dialer>>>,
+    state: Mutex<State>,
+}
+
+struct State {
+    roster: Roster,
+    /// By address. They are kept, because each holds a login.
+    dialers: HashMap<String, Arc<Dialer>>,
+    search: Option<WeakShared<Finding>>,
+    /// When the last search has ended.
+    searched: Instant,
+    /// When the current manager has last shown that it works. `None` after a request to it has failed.
+    heard: Option<Instant>,
+}
+
+/// The manager that has answered a read. It is an extension of the response.
+#[derive(Clone)]
+pub(crate) struct Origin {
+    managers: Arc<Managers>,
+    manager: Arc<Dialer>,
+}
+
+impl Managers {
+    /// `None` unless `home` is reached through `ssh`: nothing tells where else other addresses would have to lead.
+    pub(crate) fn of(context: &str, home: &Arc<Dialer>) -> Option<Arc<Self>> {
+        roster::split(&home.host)?;
+        let state = State {
+            roster: Roster::load(context, &home.host),
+            dialers: HashMap::from([(home.host.clone(), Arc::clone(home))]),
+            search: None,
+            searched: Instant::now(),
+            heard: None,
+        };
+        Some(Arc::new(Self {
+            context: context.to_owned(),
+            home: Arc::clone(home),
+            current: watch::Sender::new(None),
+            state: Mutex::new(state),
+        }))
+    }
+
+    /// Whether there is another machine to turn to.
+    pub(crate) fn has_others(&self) -> bool {
+        self.state.lock().roster.others().next().is_some()
+    }
+
+    /// Like [`Dialer::send`]. A read is repeated at another manager if this one is lost.
+    pub(crate) async fn send(
+        self: &Arc<Self>,
+        request: Request<Body>,
+        limit: Option<Limit>,
+    ) -> Result<Response<Incoming>> {
+        let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
+        if only_reads && request.body().is_end_stream() {
+            let head = request.into_parts().0;
+            return self.read(&head, limit).await;
+        }
+        // A change that is sent to a dead manager can't be repeated, so a quiet one is asked first.
+        let manager = if self.is_quiet() { self.search().await? } else { self.manager().await? };
+        let answer = manager.send(request, limit).await;
+        self.hear(&manager, !is_trouble(&answer));
+        answer
+    }
+
+    /// The manager that requests go to now.
+    pub(crate) async fn manager(self: &Arc<Self>) -> Result<Arc<Dialer>> {
+        match self.current() {
+            Some(manager) => Ok(manager),
+            None => self.search().await,
+        }
+    }
+
+    /// Looks again, and returns whether requests now go to another manager than this one.
+    pub(crate) async fn has_replaced(self: &Arc<Self>, manager: &Arc<Dialer>) -> bool {
+        self.has_others() && self.search().await.is_ok_and(|found| !Arc::ptr_eq(&found, manager))
+    }
+
+    /// Notices a manager that falls silent, and keeps the list fresh. It runs beside a command, and never ends.
+    pub(crate) async fn attend(self: &Arc<Self>) -> Infallible {
+        loop {
+            tokio::time::sleep(LOOK_PERIOD).await;
+            let idle = self.state.lock().searched.elapsed();
+            let is_due = idle > REFRESH_PERIOD || (idle > QUIET_MAX && self.is_quiet());
+            if is_due && self.current().is_some() {
+                // If nobody answers, the command's own requests tell the user.
+                drop(self.search().await);
+            }
+        }
+    }
+
+    /// Renews the list after a change of the managers. If that takes long, the next command does it.
+    pub(crate) async fn refresh(self: &Arc<Self>) {
+        drop(tokio::time::timeout(REFRESH_MAX, self.search()).await);
+    }
+
+    /// Takes the managers from a list of all nodes.
+    pub(crate) fn note_nodes(&self, nodes: &[Node]) {
+        self.revise(|roster| roster.note_nodes(nodes));
+    }
+
+    /// Adds to the error of a command about the context's own machine why no other was tried, and how to name one.
+    pub(crate) fn explain(&self, mut error: CliError) -> CliError {
+        let state = self.state.lock();
+        if let (CliError::Connect { cause, .. }, Some(other)) =
+            (&mut error, state.roster.others().next())
+        {
+            let host = &other.host;
+            let context = &self.context;
+            cause.push_str(&format!(
+                "\nThis is about one machine, so no other was asked. `--host {host}` asks `{}`, and \
+                 `shoal context update {context} --docker host={host}` moves the context there.",
+                other.name
+            ));
+        }
+        error
+    }
+
+    async fn read(
+        self: &Arc<Self>,
+        head: &Parts,
+        limit: Option<Limit>,
+    ) -> Result<Response<Incoming>> {
+        loop {
+            let began = Instant::now();
+            let manager = match self.current() {
+                Some(manager) => manager,
+                None if self.is_home_first() => Arc::clone(&self.home),
+                None => self.search().await?,
+            };
+            let request = Request::from_parts(head.clone(), Body::default());
+            // The first request travels beside the search, which therefore costs no round trip.
+            let mut sent = pin!(maybe_done(manager.send(request, limit)));
+            let travelling = async {
+                sent.as_mut().await;
+                std::future::pending::<Infallible>().await
+            };
+            let checked = tokio::select! {
+                biased;
+                checked = self.manager() => checked?,
+                never = travelling => match never {},
+            };
+            if !Arc::ptr_eq(&checked, &manager) {
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = sent.as_mut() => {}
+                () = self.left(&manager) => {}
+            }
+            let Some(answer) = sent.as_mut().take_output() else { continue };
+            let is_fine = !is_trouble(&answer);
+            self.hear(&manager, is_fine);
+            let is_checked = answer.is_ok() && self.state.lock().searched > began;
+            if is_fine || is_checked || !self.has_others() {
+                return self.marked(answer, &manager);
+            }
+            match self.search().await {
+                Ok(found) if !Arc::ptr_eq(&found, &manager) => {}
+                Err(error) if answer.is_err() => return Err(error),
+                _ => return self.marked(answer, &manager),
+            }
+        }
+    }
+
+    fn marked(
+        self: &Arc<Self>,
+        answer: Result<Response<Incoming>>,
+        manager: &Arc<Dialer>,
+    ) -> Result<Response<Incoming>> {
+        let mut response = answer?;
+        let origin = Origin { managers: Arc::clone(self), manager: Arc::clone(manager) };
+        response.extensions_mut().insert(origin);
+        Ok(response)
+    }
+
+    fn current(&self) -> Option<Arc<Dialer>> {
+        self.current.borrow().clone()
+    }
+
+    fn is_home_first(&self) -> bool {
+        self.state.lock().roster.hosts().first() == Some(&self.home.host)
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.has_others() && self.state.lock().heard.is_none_or(|heard| heard.elapsed() > QUIET_MAX)
+    }
+
+    fn hear(&self, manager: &Arc<Dialer>, works: bool) {
+        if self.current().is_some_and(|current| Arc::ptr_eq(&current, manager)) {
+            self.state.lock().heard = works.then(Instant::now);
+        }
+    }
+
+    /// Ends once requests go to another manager.
+    async fn left(&self, manager: &Arc<Dialer>) {
+        let mut changes = self.current.subscribe();
+        while self.current().is_none_or(|current| Arc::ptr_eq(&current, manager)) {
+            // That fails only without a sender, and `self` is one.
+            drop(changes.changed().await);
+        }
+    }
+
+    async fn search(self: &Arc<Self>) -> Result<Arc<Dialer>> {
+        self.join_search().await.map_err(|Unanswered(text)| CliError::NoManager(text))
+    }
+
+    /// The search that is under way, or a new one. Whoever waits for it drives it.
+    fn join_search(self: &Arc<Self>) -> Shared<Finding> {
+        let mut state = self.state.lock();
+        let known = state.search.as_ref().and_then(WeakShared::upgrade);
+        if let Some(search) = known.filter(|search| search.peek().is_none()) {
+            return search;
+        }
+        let search = Arc::clone(self).find().boxed().shared();
+        state.search = search.downgrade();
+        search
+    }
+
+    async fn find(self: Arc<Self>) -> std::result::Result<Arc<Dialer>, Unanswered> {
+        let roster = self.state.lock().roster.clone();
+        let candidates = self.candidates(&roster);
+        let mut attempts = Vec::new();
+        for dialer in &candidates {
+            attempts.push(probe(Arc::clone(dialer), roster.clone(), self.context.clone()).boxed());
+        }
+        let Race { winner, failures } = race(attempts).await;
+        self.state.lock().searched = Instant::now();
+        let Some((index, news)) = winner else {
+            return Err(self.unanswered(&roster, &candidates, &failures));
+        };
+        let manager = Arc::clone(&candidates[index]);
+        if index > 0 {
+            let why =
+                failures.get(&0).map_or_else(|| "it does not answer in time".to_owned(), reason);
+            let first = roster.name_of(&candidates[0].host);
+            let why = why.lines().last().unwrap_or_default();
+            eprintln!(
+                "WARNING: using the manager {} instead of {first}: {why}",
+                roster.name_of(&manager.host)
+            );
+        }
+        if let Some(News { info, managers }) = news {
+            self.revise(|roster| {
+                roster.note_answer(&manager.host, &info);
+                if let Some(nodes) = &managers {
+                    roster.note_nodes(nodes);
+                }
+            });
+        }
+        self.current.send_replace(Some(Arc::clone(&manager)));
+        self.hear(&manager, true);
+        Ok(manager)
+    }
+
+    /// The current manager stands first, so that a command stays with one for as long as it works.
+    fn candidates(&self, roster: &Roster) -> Vec<Arc<Dialer>> {
+        let mut candidates = Vec::from_iter(self.current());
+        let mut state = self.state.lock();
+        for host in roster.hosts() {
+            if candidates.iter().any(|known| known.host == host) {
+                continue;
+            }
+            if !state.dialers.contains_key(&host) {
+                let Ok(dialer) = Dialer::new(&Endpoint { host: host.clone(), tls: None }) else {
+                    continue;
+                };
+                state.dialers.insert(host.clone(), Arc::new(dialer.unattended()));
+            }
+            candidates.extend(state.dialers.get(&host).cloned());
+        }
+        candidates
+    }
+
+    fn revise(&self, change: impl FnOnce(&mut Roster)) {
+        let mut state = self.state.lock();
+        let before = state.roster.clone();
+        change(&mut state.roster);
+        if state.roster != before {
+            state.roster.save(&self.context);
+        }
+    }
+
+    fn unanswered(
+        &self,
+        roster: &Roster,
+        candidates: &[Arc<Dialer>],
+        failures: &BTreeMap<usize, CliError>,
+    ) -> Unanswered {
+        if let ([_], Some(error)) = (candidates, failures.get(&0)) {
+            return Unanswered(chain(error));
+        }
+        let mut text = format!("no manager of the context `{}` can be used:", self.context);
+        for (index, error) in failures {
+            let name = roster.name_of(&candidates[*index].host);
+            text += &format!("\n  {name}: {}", reason(error).replace('\n', "\n    "));
+        }
+        Unanswered(
+            text + "\nIf a machine runs, try `ssh` to it by hand. Only the context's own may ask about a host \
+                    key or for a passphrase: for the others, `ssh` must know the host, and have the key in an agent.",
+        )
+    }
+}
+
+impl Origin {
+    /// Ends a stream with an error once requests go to another manager. A dead line would take much longer to tell.
+    pub(crate) fn attend(self, chunks: Chunks) -> Chunks {
+        stream::unfold(Some((self, chunks)), Self::next).fuse().boxed()
+    }
+
+    async fn next(
+        open: Option<(Self, Chunks)>,
+    ) -> Option<(io::Result<Bytes>, Option<(Self, Chunks)>)> {
+        let (origin, mut chunks) = open?;
+        let chunk = tokio::select! {
+            biased;
+            () = origin.managers.left(&origin.manager) => {
+                return Some((Err(io::Error::other("the manager has stopped answering")), None));
+            }
+            chunk = chunks.next() => chunk?,
+        };
+        origin.managers.hear(&origin.manager, chunk.is_ok());
+        Some((chunk, Some((origin, chunks))))
+    }
+}
+
+/// Whether another manager might do better. A daemon without a leader, or without a manager, answers with status 503.
+fn is_trouble(answer: &Result<Response<Incoming>>) -> bool {
+    match answer {
+        Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,
+        Err(error) => matches!(error, CliError::Connect { .. } | CliError::Protocol(_)),
+    }
+}
+
+/// The error without the machine's address and without advice.
+fn reason(error: &CliError) -> String {
+    match error {
+        CliError::Connect { cause, .. } => cause.clone(),
+        other => chain(other),
+    }
+}

@@ -1,0 +1,91 @@
+//! Asks a daemon, in one round trip, whether it is a manager of the context's cluster, and who the others are.
+//!
+//! The questions are those of Docker's API, so that every version of Shoal answers them.
+
+use super::dial::Dialer;
+use super::pool::Body;
+use super::race::Verdict;
+use super::roster::{Roster, Standing};
+use crate::error::{CliError, Result};
+use futures_util::future::{Either, select};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::header::{HOST, HeaderValue};
+use hyper::{Request, Uri};
+use serde::de::DeserializeOwned;
+use shoal_model::error::chain;
+use shoal_wire::docker::node::Node;
+use shoal_wire::docker::system::SwarmInfo;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// `GET /nodes` with the filter `{"role":["manager"]}`.
+const MANAGERS: &str = "/nodes?filters=%7B%22role%22%3A%5B%22manager%22%5D%7D";
+/// The machine is not yet known to be what it should be.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// How long the list may come after the other answer. Without it, the old list stays.
+const LIST_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// What a [fit](Standing::Fit) manager has told.
+pub(super) struct News {
+    pub(super) info: SwarmInfo,
+    pub(super) managers: Option<Vec<Node>>,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Info {
+    #[serde(default)]
+    swarm: SwarmInfo,
+}
+
+/// A fallback has no news. A daemon that is no manager is one only if the context knows no other, and then its own
+/// answers tell the user what it is.
+pub(super) async fn probe(
+    dialer: Arc<Dialer>,
+    roster: Roster,
+    context: String,
+) -> Verdict<Option<News>> {
+    let info = pin!(get::<Info>(&dialer, "/info"));
+    let list = pin!(get::<Vec<Node>>(&dialer, MANAGERS));
+    let (info, list) = match select(info, list).await {
+        Either::Left((info, list)) => (info, Either::Left(list)),
+        Either::Right((list, info)) => (info.await, Either::Right(std::future::ready(list))),
+    };
+    let is_alone = roster.others().next().is_none();
+    let info = match info {
+        Ok(Some(info)) => info.swarm,
+        Ok(None) if is_alone => return Verdict::Fallback(None),
+        Ok(None) => return Verdict::Failed(CliError::refused("it does not say what it is")),
+        Err(error) => return Verdict::Failed(error),
+    };
+    match roster.judge(&info) {
+        Standing::Fit => {
+            let listed = tokio::time::timeout(LIST_WAIT_MAX, list).await;
+            let managers = listed.ok().and_then(Result::ok).flatten();
+            Verdict::Good(Some(News { info, managers }))
+        }
+        Standing::Leaderless => Verdict::Fallback(None),
+        Standing::NoManager(_) if is_alone => Verdict::Fallback(None),
+        Standing::NoManager(reason) => Verdict::Failed(CliError::Refused(reason)),
+        Standing::Stranger => Verdict::Failed(CliError::Refused(format!(
+            "the daemon at {host} is a manager of another cluster than the one that the context has led \
+             to so far. If you mean that cluster, run `shoal context update {context} --docker host={host}`",
+            host = dialer.host
+        ))),
+    }
+}
+
+/// `None` if the daemon answers with an error, or with something else than was asked for.
+async fn get<T: DeserializeOwned>(dialer: &Dialer, path: &'static str) -> Result<Option<T>> {
+    let mut request = Request::new(Body::default());
+    *request.uri_mut() = Uri::from_static(path);
+    request.headers_mut().insert(HOST, HeaderValue::from_static("shoal"));
+    let (head, body) = dialer.send(request, None).await?.into_parts();
+    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+    let body = body.map_err(|err| CliError::Protocol(chain(&*err)))?.to_bytes();
+    let document = serde_json::from_slice(&body).ok().filter(|_| head.status.is_success());
+    Ok(document
+        .and_then(|document| shoal_wire::go::decode::<T>(document).ok())
+        .map(|decoded| decoded.value))
+}

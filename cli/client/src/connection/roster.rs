@@ -1,0 +1,257 @@
+//! The managers that a context knows, and whether a daemon belongs to their cluster.
+//!
+//! The list is a file beside the context's own, so it goes when Docker's client removes the context. It only ever says
+//! where to try: `ssh` still has to know the host, and the daemon there still has to show the cluster's id.
+
+use super::context::{self, Context};
+use crate::destination::Destination;
+use serde::{Deserialize, Serialize};
+use shoal_atomic_file::Durability;
+use shoal_model::error::printable;
+use shoal_wire::docker::node::{Node, NodeRole};
+use shoal_wire::docker::system::SwarmInfo;
+use std::path::PathBuf;
+
+/// More than any cluster should have. It bounds the logins that one answer of a manager can cause.
+const MANAGERS_MAX: usize = 9;
+const NAME_CHARS_MAX: usize = 64;
+const REASON_CHARS_MAX: usize = 600;
+
+/// What a context has learnt about its cluster. It is empty until a manager has answered.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Roster {
+    /// The context's own address. The rest holds only for as long as the context has it.
+    pub(crate) host: String,
+    #[serde(rename = "ClusterID")]
+    pub(crate) cluster_id: String,
+    /// The node that was last seen at `host`.
+    #[serde(rename = "NodeID")]
+    pub(crate) node_id: String,
+    /// The labels name the accounts of whoever has set the machines up. A colleague, whose context has another user
+    /// than its machine's label, logs in as that user everywhere.
+    keeps_user: bool,
+    pub(crate) managers: Vec<Entry>,
+}
+
+/// One manager.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Entry {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// Its address, in the form of a context's.
+    pub(crate) host: String,
+}
+
+/// What a daemon that has answered is good for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// A manager of the cluster that reaches a leader.
+    Fit,
+    /// A manager of the cluster that reaches none. It still tells what it knew last.
+    Leaderless,
+    /// It runs no manager. The text says why.
+    NoManager(String),
+    /// A manager that is not known to be of this cluster.
+    Stranger,
+}
+
+impl Roster {
+    /// A file that is missing, damaged or about another address counts as empty, and the next answer replaces it.
+    pub(crate) fn load(context: &str, host: &str) -> Self {
+        let bytes = std::fs::read(file(context)).unwrap_or_default();
+        let stored = serde_json::from_slice::<Self>(&bytes).ok();
+        stored.filter(|stored| stored.host == host).unwrap_or_else(|| Self::empty(host))
+    }
+
+    pub(crate) fn empty(host: &str) -> Self {
+        Self { host: host.to_owned(), ..Self::default() }
+    }
+
+    /// Never fails a command: the settings may be read-only, or the context may just have been changed or removed.
+    pub(crate) fn save(&self, context: &str) {
+        if !Context::load(context).is_ok_and(|stored| stored.endpoint().host == self.host) {
+            return;
+        }
+        let Ok(bytes) = serde_json::to_vec_pretty(self) else { return };
+        drop(shoal_atomic_file::replace(&file(context), &bytes, 0o600, Durability::Synced));
+    }
+
+    /// For a context that is meant to lead to another cluster from now on.
+    pub(crate) fn forget(context: &str) {
+        drop(std::fs::remove_file(file(context)));
+    }
+
+    /// The list for a context that now leads to `host`, where the manager `node_id` is.
+    pub(crate) fn moved(mut self, host: &str, node_id: &str) -> Self {
+        for entry in self.managers.iter_mut().filter(|entry| entry.id == node_id) {
+            entry.host = host.to_owned();
+        }
+        Self { host: host.to_owned(), node_id: node_id.to_owned(), ..self }
+    }
+
+    /// The managers on other machines than the context's own.
+    pub(crate) fn others(&self) -> impl Iterator<Item = &Entry> {
+        self.managers.iter().filter(|entry| entry.host != self.host)
+    }
+
+    /// The addresses to try, the best first. That is the context's own for as long as it has a manager.
+    pub(crate) fn hosts(&self) -> Vec<String> {
+        let mut hosts: Vec<_> = self.others().map(|entry| entry.host.clone()).collect();
+        let has_manager = hosts.len() < self.managers.len();
+        hosts.insert(if has_manager { 0 } else { hosts.len() }, self.host.clone());
+        hosts
+    }
+
+    /// How messages call the machine at an address.
+    pub(crate) fn name_of(&self, host: &str) -> String {
+        match self.managers.iter().find(|entry| entry.host == host) {
+            Some(entry) => format!("`{}` ({host})", entry.name),
+            None => host.to_owned(),
+        }
+    }
+
+    pub(crate) fn judge(&self, info: &SwarmInfo) -> Standing {
+        let is_new = self.cluster_id.is_empty();
+        // Without a leader a manager does not name its cluster, but no other cluster has a node of that id.
+        let is_known =
+            info.node_id == self.node_id || self.managers.iter().any(|one| one.id == info.node_id);
+        match &info.cluster {
+            _ if !info.control_available => Standing::NoManager(why_no_manager(info)),
+            Some(cluster) if is_new || cluster.id == self.cluster_id => Standing::Fit,
+            None if is_new || is_known => Standing::Leaderless,
+            _ => Standing::Stranger,
+        }
+    }
+
+    /// Takes the cluster's id from the answer of a [fit](Standing::Fit) manager at `host`.
+    pub(crate) fn note_answer(&mut self, host: &str, info: &SwarmInfo) {
+        if let Some(cluster) = &info.cluster {
+            self.cluster_id.clone_from(&cluster.id);
+        }
+        if host == self.host {
+            self.node_id.clone_from(&info.node_id);
+        }
+    }
+
+    /// Takes the managers from a list of nodes that has them all.
+    pub(crate) fn note_nodes(&mut self, nodes: &[Node]) {
+        let Some((own, socket)) = split(&self.host) else { return };
+        let own_node = nodes.iter().find(|node| node.id == self.node_id);
+        let labelled =
+            own_node.and_then(|node| Destination::of_node(node, own.user.as_deref()).ok());
+        if let Some(labelled) = labelled {
+            self.keeps_user = labelled.user != own.user;
+        }
+        let entry = |node: &Node| {
+            let mut found = Destination::of_node(node, own.user.as_deref()).ok();
+            if let Some(found) = found.as_mut().filter(|_| self.keeps_user) {
+                found.user.clone_from(&own.user);
+            }
+            let is_own = node.id == self.node_id;
+            let host = if is_own { self.host.clone() } else { found?.url() + socket };
+            let name = printable(&node.description.hostname, NAME_CHARS_MAX);
+            Some(Entry { id: node.id.clone(), name, host })
+        };
+        let managers = nodes.iter().filter(|node| node.spec.role == Some(NodeRole::Manager));
+        let mut managers: Vec<_> = managers.filter_map(entry).take(MANAGERS_MAX).collect();
+        managers.sort_by(|one, other| one.name.cmp(&other.name));
+        self.managers = managers;
+    }
+}
+
+/// The machine and the socket's path of an `ssh://` address. The path is empty for the default socket.
+pub(crate) fn split(host: &str) -> Option<(Destination, &str)> {
+    let rest = host.strip_prefix("ssh://")?;
+    let (place, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    Some((place.parse().ok()?, socket))
+}
+
+fn file(context: &str) -> PathBuf {
+    context::dir("meta", context).join("managers.json")
+}
+
+fn why_no_manager(info: &SwarmInfo) -> String {
+    match info.local_node_state.as_str() {
+        "locked" => "it is locked: run `shoal swarm unlock` there".to_owned(),
+        "inactive" => "it is in no cluster".to_owned(),
+        "pending" => "it is still connecting to its cluster".to_owned(),
+        _ if !info.error.is_empty() => printable(&info.error, REASON_CHARS_MAX),
+        _ => "it runs no manager".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::destination::SSH_LABEL;
+    use shoal_wire::docker::swarm::Swarm;
+
+    const LABELS: [(&str, &str); 3] = [("a", "admin@a"), ("b", "root@b:2222"), ("c", "")];
+
+    #[test]
+    fn the_other_managers_are_reached_as_their_labels_say() {
+        let hosts = learnt("ssh://admin@alias", &LABELS).hosts();
+        assert_eq!(hosts, ["ssh://admin@alias", "ssh://root@b:2222", "ssh://admin@10.0.0.9"]);
+    }
+
+    #[test]
+    fn a_colleague_keeps_account_and_socket_even_when_the_first_manager_is_gone() {
+        let mut roster = learnt("ssh://eve@a/run/ro.sock", &LABELS[..2]);
+        assert_eq!(roster.hosts()[1], "ssh://eve@b:2222/run/ro.sock");
+        roster.note_nodes(&nodes(&LABELS[1..2]));
+        assert_eq!(roster.hosts(), ["ssh://eve@b:2222/run/ro.sock", "ssh://eve@a/run/ro.sock"]);
+    }
+
+    #[test]
+    fn a_label_that_is_no_address_is_left_out() {
+        let labels = [("a", "a"), ("b", "-oProxyCommand=x"), ("c", "c/other.sock")];
+        assert_eq!(learnt("ssh://a", &labels).hosts(), ["ssh://a"]);
+    }
+
+    #[test]
+    fn only_a_manager_of_the_same_cluster_will_do() {
+        let roster = learnt("ssh://admin@a", &LABELS);
+        assert_eq!(roster.judge(&info("new", Some("ours"))), Standing::Fit);
+        assert_eq!(roster.judge(&info("b", Some("theirs"))), Standing::Stranger);
+        assert_eq!(roster.judge(&info("b", None)), Standing::Leaderless);
+        assert_eq!(roster.judge(&info("new", None)), Standing::Stranger);
+        let demoted = SwarmInfo { control_available: false, ..info("a", None) };
+        assert!(matches!(roster.judge(&demoted), Standing::NoManager(_)));
+    }
+
+    fn learnt(host: &str, labels: &[(&str, &str)]) -> Roster {
+        let mut roster = Roster::empty(host);
+        roster.note_answer(host, &info("a", Some("ours")));
+        roster.note_nodes(&nodes(labels));
+        roster
+    }
+
+    fn info(node: &str, cluster: Option<&str>) -> SwarmInfo {
+        let cluster = cluster.map(|id| Swarm { id: id.to_owned(), ..Swarm::default() });
+        SwarmInfo {
+            node_id: node.to_owned(),
+            control_available: true,
+            cluster,
+            ..SwarmInfo::default()
+        }
+    }
+
+    /// Managers with these names and labels, and one worker.
+    fn nodes(labels: &[(&str, &str)]) -> Vec<Node> {
+        let node = |name: &str, label: &str, role| {
+            let mut node = Node { id: name.to_owned(), ..Node::default() };
+            node.description.hostname = name.to_owned();
+            node.status.addr = "10.0.0.9".to_owned();
+            node.spec.role = Some(role);
+            if !label.is_empty() {
+                node.spec.labels.insert(SSH_LABEL.to_owned(), label.to_owned());
+            }
+            node
+        };
+        let managers = labels.iter().map(|(name, label)| node(name, label, NodeRole::Manager));
+        managers.chain([node("w", "root@w", NodeRole::Worker)]).collect()
+    }
+}
