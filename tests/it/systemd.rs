@@ -17,6 +17,7 @@ machines_test!(root_three_machines_form_a_cluster_are_upgraded_and_removed, "clu
 machines_test!(root_the_same_command_finishes_the_job_after_a_failure, "faults");
 machines_test!(root_a_label_leads_no_machine_command_to_another_machine, "wrong_machine");
 machines_test!(root_all_requests_to_a_machine_share_one_login, "logins");
+machines_test!(root_a_context_goes_on_through_another_manager_of_the_same_cluster, "managers");
 machines_test!(root_only_a_shutdown_stops_containers_and_it_does_so_cleanly, "shutdown");
 machines_test!(root_networkd_and_resolved_work_beside_shoal, "neighbours");
 machines_test!(root_nodes_and_published_ports_work_behind_ufw, "ufw");

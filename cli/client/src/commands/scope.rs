@@ -1,6 +1,6 @@
 //! Whether a command is about the cluster, so that any manager may answer it, or about one machine.
 //!
-//! No `match` here has a `_` for a command, so a new one does not compile until it is sorted in.
+//! A new command does not compile until it is sorted in here, unless all of its group are of one kind.
 
 use crate::args::Command;
 use crate::args::cluster::NodeCommand;
