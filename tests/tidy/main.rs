@@ -150,6 +150,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "shoal-client",
         &[
             "shoal-delta",
+            "shoal-http",
             "shoal-buildkit",
             "shoal-wire",
             "shoal-compose",

@@ -32,6 +32,7 @@
 //! * After any failure of `machine`, running the same command again finishes the job.
 //! * A command about one machine goes to no other. No change is sent to a manager that has not shown the context's
 //!   cluster, and none is repeated unless that is safe.
+//! * A server's binary that was downloaded is used only if the key in this program has signed it.
 //! * The output of another machine is bounded, and never becomes part of a command.
 //! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no request of the page
 //!   until the daemon has confirmed that limit.

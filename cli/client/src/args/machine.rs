@@ -38,7 +38,7 @@ pub(crate) enum MachineCommand {
     Init(Box<MachineInitArgs>),
     /// Install Shoal on machines, and join them to the cluster
     Add(AddArgs),
-    /// Upgrade all nodes to this binary, one after the other
+    /// Upgrade all nodes to the client's version, one after the other
     Upgrade(UpgradeArgs),
     /// Reboot the machines of nodes, one after the other
     Reboot(RebootArgs),
@@ -49,7 +49,7 @@ pub(crate) enum MachineCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct BinaryFlags {
-    /// Send this binary instead of the running one; repeat it for several architectures
+    /// Send this binary instead of the one of the client's version; repeat it for several architectures
     #[arg(long = "binary", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
 }

@@ -1,38 +1,64 @@
 //! The binaries that are sent to machines.
 
+use super::release::Release;
 use crate::args::machine::BinaryFlags;
 use crate::error::{CliError, Result};
+use crate::program::has_server;
 use sha2::{Digest as _, Sha256};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use tokio::sync::OnceCell;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The running binary, even if its file has been replaced. Only Linux has a binary with the server.
+const OWN_BINARY: &str = "/proc/self/exe";
+const ARCHITECTURES: [Architecture; 2] = [
+    Architecture { kernel_name: "x86_64", release_name: "amd64", elf_machine: 62 },
+    Architecture { kernel_name: "aarch64", release_name: "arm64", elf_machine: 183 },
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Architecture {
+    /// As `uname -m` prints it.
+    kernel_name: &'static str,
+    /// As the files of a release have it.
+    release_name: &'static str,
+    elf_machine: u16,
+}
 
 pub(super) struct Binary {
     pub(super) bytes: Vec<u8>,
     /// SHA-256, as `sha256sum` prints it.
     pub(super) digest: String,
-    /// As `uname -m` prints it.
-    architecture: &'static str,
+    architecture: Architecture,
 }
 
-/// Those that the user has named, or else the running one. Never both, so that all machines get one version.
-pub(super) struct Binaries(Vec<Binary>);
+/// Those that the user has named, or else those of the client's own version. Never both, so that all machines get one
+/// version.
+pub(super) struct Binaries {
+    named: Vec<Binary>,
+    /// Each is looked for when the first machine needs it.
+    own_version: [(Architecture, OnceCell<Binary>); 2],
+}
 
 impl Binaries {
     pub(super) fn load(flags: &BinaryFlags) -> Result<Self> {
-        let own = [PathBuf::from("/proc/self/exe")];
-        let files = if flags.files.is_empty() { &own[..] } else { &flags.files };
-        let load = |file: &PathBuf| {
-            let bytes = std::fs::read(file).map_err(CliError::file("read", file))?;
-            let architecture = architecture(&bytes).ok_or_else(|| {
-                let file = file.display();
-                CliError::Refused(format!("`{file}` is not a program for x86-64 or 64-bit ARM"))
-            })?;
-            Ok(Binary { digest: hex::encode(Sha256::digest(&bytes)), bytes, architecture })
-        };
-        files.iter().map(load).collect::<Result<_>>().map(Self)
+        let named = flags.files.iter().map(|file| Binary::read(file)).collect::<Result<_>>()?;
+        let own_version = ARCHITECTURES.map(|architecture| (architecture, OnceCell::new()));
+        Ok(Self { named, own_version })
     }
 
-    pub(super) fn for_architecture(&self, wanted: &str) -> Result<&Binary> {
-        self.0.iter().find(|binary| binary.architecture == wanted).ok_or_else(|| {
+    /// `wanted` is what the machine's `uname -m` prints. This may download the binary.
+    pub(super) async fn for_architecture(&self, wanted: &str) -> Result<&Binary> {
+        let known = self.own_version.iter().find(|(known, _)| known.kernel_name == wanted);
+        let Some((architecture, found)) = known else {
+            return Err(CliError::Refused(format!(
+                "its architecture is `{wanted}`, and Shoal runs only on x86-64 and 64-bit ARM"
+            )));
+        };
+        if self.named.is_empty() {
+            return found.get_or_try_init(|| Box::pin(find(*architecture))).await;
+        }
+        self.named.iter().find(|binary| binary.architecture == *architecture).ok_or_else(|| {
             CliError::Refused(format!(
                 "there is no binary for its architecture, `{wanted}`: give `--binary FILE`, once for \
                  each architecture of your machines"
@@ -41,11 +67,59 @@ impl Binaries {
     }
 }
 
-/// Reads `e_machine` of a little-endian, 64-bit file (elf(5)).
-fn architecture(file: &[u8]) -> Option<&'static str> {
-    match file.get(18..20).filter(|_| file.starts_with(b"\x7fELF\x02\x01"))? {
-        [62, 0] => Some("x86_64"),
-        [183, 0] => Some("aarch64"),
-        _ => None,
+impl Binary {
+    fn read(file: &Path) -> Result<Self> {
+        let bytes = std::fs::read(file).map_err(CliError::file("read", file))?;
+        Self::new(bytes, &file.to_string_lossy())
     }
+
+    fn new(bytes: Vec<u8>, name: &str) -> Result<Self> {
+        let architecture = architecture_of(&bytes).ok_or_else(|| {
+            CliError::Refused(format!(
+                "`{name}` is not a program for Linux on x86-64 or 64-bit ARM"
+            ))
+        })?;
+        Ok(Self { digest: hex::encode(Sha256::digest(&bytes)), bytes, architecture })
+    }
+}
+
+/// The server's binary of the client's own version: the running one, the one beside it, or the release's.
+async fn find(architecture: Architecture) -> Result<Binary> {
+    let Architecture { kernel_name, release_name, .. } = architecture;
+    if has_server() && kernel_name == std::env::consts::ARCH {
+        return Binary::read(Path::new(OWN_BINARY));
+    }
+    let name = format!("shoal-{VERSION}-linux-{release_name}");
+    let beside = beside_client(&name)?;
+    let binary = if beside.is_file() {
+        Binary::read(&beside)?
+    } else if let Some(release) = Release::own()? {
+        Binary::new(release.binary(&name).await?, &name)?
+    } else {
+        return Err(CliError::Refused(format!(
+            "it needs Shoal for Linux on {release_name}, and there is no `{}`\nThis client was built \
+             without the key of a release, so it downloads nothing. Run `cargo xtask install \
+             {release_name}` in Shoal's source, or give `--binary FILE`",
+            beside.display()
+        )));
+    };
+    if binary.architecture != architecture {
+        let actual = binary.architecture.release_name;
+        return Err(CliError::Refused(format!(
+            "`{name}` is a program for {actual}, in spite of its name: give `--binary FILE`"
+        )));
+    }
+    Ok(binary)
+}
+
+/// Links are followed: Homebrew and the name `docker` reach the client through one.
+fn beside_client(name: &str) -> Result<PathBuf> {
+    let client = std::env::current_exe().map_err(CliError::io("find this program"))?;
+    Ok(client.canonicalize().unwrap_or(client).with_file_name(name))
+}
+
+/// Reads `e_machine` of a little-endian, 64-bit file (elf(5)).
+fn architecture_of(file: &[u8]) -> Option<Architecture> {
+    let machine = file.get(18..20).filter(|_| file.starts_with(b"\x7fELF\x02\x01"))?;
+    ARCHITECTURES.into_iter().find(|known| known.elf_machine.to_le_bytes() == machine)
 }

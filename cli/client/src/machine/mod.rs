@@ -12,6 +12,7 @@ mod health;
 mod init;
 mod progress;
 mod reboot;
+mod release;
 mod remote;
 mod remove;
 mod ssh;

@@ -177,7 +177,7 @@ impl Machine {
         if self.facts.is_packaged {
             self.say("keeping the binary of its package");
         } else {
-            let binary = binaries.for_architecture(&self.facts.architecture)?;
+            let binary = binaries.for_architecture(&self.facts.architecture).await?;
             if !self.runs(binary).await? {
                 let warnings = self.stage(binary).await?;
                 if !warnings.is_empty() {

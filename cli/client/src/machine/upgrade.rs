@@ -71,7 +71,7 @@ impl<'a> Turn<'a> {
     /// Changes nothing, so that a node that can't be upgraded is found before the first one is touched.
     async fn of(cluster: &Cluster, node: Node, binaries: &'a Binaries) -> Result<Option<Self>> {
         let machine = cluster.machine(&node).await?;
-        let binary = binaries.for_architecture(&machine.facts.architecture)?;
+        let binary = binaries.for_architecture(&machine.facts.architecture).await?;
         if !machine.facts.has_previous && machine.runs(binary).await? {
             machine.say("up to date");
             return Ok(None);
