@@ -189,6 +189,23 @@ fn root_kept_demo_ends_with_commands_that_work() {
 }
 
 #[test]
+fn root_demo_ends_in_the_dashboard_and_then_leaves_nothing() {
+    with_hosts(1, 0, &[], async |test| {
+        let dir = test.dir().join("demo");
+        let _kept = Kept(&dir);
+        let mut command = Command::new(shoal_program());
+        command.args(["playground", "demo", "--ui", "--dir"]).arg(&dir);
+        let mut demo = Running::start(command);
+        demo.says_within(10 * SOON, "Every step passed").await;
+        demo.says("Each link logs one browser in").await;
+        assert!(!cgroups(&dir).is_empty());
+        demo.signal(Signal::SIGINT);
+        assert!(demo.ends().await.success(), "{}", demo.transcript());
+        assert_eq!(traces(&dir), Vec::<String>::new());
+    });
+}
+
+#[test]
 fn root_interrupted_demo_leaves_nothing() {
     with_hosts(1, 0, &[], async |test| {
         // While hosts start, and in the middle of its steps.

@@ -36,18 +36,7 @@ pub(crate) fn run(command: PlaygroundCommand) -> ExitCode {
 
 async fn dispatch(command: PlaygroundCommand) -> Result<()> {
     match command {
-        PlaygroundCommand::Demo { place, keep } => {
-            let shown = shoal_playground::demo(own_program()?, place.dir.clone(), keep).await;
-            shown.map_err(|error| match error {
-                DemoError::Interrupted => {
-                    eprintln!("shoal: {error}");
-                    CliError::Exit(INTERRUPTED)
-                }
-                error => failed(&error),
-            })?;
-            print("\nEvery step passed. ")?;
-            print(&next_steps(&place.dir, keep)?)
-        }
+        PlaygroundCommand::Demo { place, keep, ui } => demo(&place.dir, keep, ui).await,
         PlaygroundCommand::Up { place, managers, workers, no_cluster, disks } => {
             check_machine().map_err(|error| failed(&error))?;
             let started = up(place.dir.clone(), managers, workers, no_cluster, disks).await;
@@ -86,6 +75,52 @@ async fn dispatch(command: PlaygroundCommand) -> Result<()> {
         PlaygroundCommand::HostInit { .. } | PlaygroundCommand::Enter { .. } => {
             Err(CliError::Usage("this command is internal to the playground".to_owned()))
         }
+    }
+}
+
+async fn demo(dir: &Path, keep: bool, ui: bool) -> Result<()> {
+    let shown = shoal_playground::demo(own_program()?, dir.to_owned(), keep || ui).await;
+    shown.map_err(|error| match error {
+        DemoError::Interrupted => {
+            eprintln!("shoal: {error}");
+            CliError::Exit(INTERRUPTED)
+        }
+        error => failed(&error),
+    })?;
+    print("\nEvery step passed. ")?;
+    if ui {
+        let mut state = State::load(dir).map_err(|error| failed(&error))?;
+        let served = show_dashboard(&state).await;
+        if !keep {
+            state.remove().await.map_err(|error| failed(&error))?;
+        }
+        served?;
+        print("\n")?;
+    }
+    print(&next_steps(dir, keep)?)
+}
+
+/// Runs `shoal ui` for the playground, until the user presses Ctrl-C or closes the terminal.
+async fn show_dashboard(state: &State) -> Result<()> {
+    let listen = |kind| signal(kind).map_err(CliError::io("watch for signals"));
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut hangup = listen(SignalKind::hangup())?;
+    let socket = state.host("manager1").map_err(|error| failed(&error))?.socket();
+    print("Now look at the cluster in your browser.\n\n")?;
+    let mut ui = tokio::process::Command::new(own_program()?);
+    ui.arg(format!("--host=unix://{}", socket.display())).arg("ui");
+    let mut server = ui.kill_on_drop(true).spawn().map_err(CliError::io("start the dashboard"))?;
+    tokio::select! {
+        biased;
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        _ = hangup.recv() => Ok(()),
+        // Ctrl-C reaches the server too. With any other code it has said what is wrong.
+        ended = server.wait() => match ended.map_err(CliError::io("wait for the dashboard"))?.code() {
+            Some(code) if code != 0 && code != i32::from(INTERRUPTED) => Err(CliError::Exit(1)),
+            _ => Ok(()),
+        },
     }
 }
 

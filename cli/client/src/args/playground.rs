@@ -26,6 +26,9 @@ pub enum PlaygroundCommand {
         /// Leave the cluster running afterwards; `shoal playground down` removes it
         #[arg(long)]
         keep: bool,
+        /// End by showing the cluster in the dashboard, until you press Ctrl-C
+        #[arg(long)]
+        ui: bool,
     },
     /// Start a cluster and leave it running
     Up {
