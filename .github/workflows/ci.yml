@@ -3,8 +3,9 @@ name: CI
 on:
   push:
     branches: [main]
-    tags: ["v*"]
   pull_request:
+  # release.yml runs it for a tag.
+  workflow_call:
 
 permissions:
   contents: read
@@ -45,24 +46,3 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: .ci/run
-
-  package:
-    if: github.ref_type == 'tag'
-    needs: test
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    container: rust:1-bookworm
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - name: The tag is the version in Cargo.toml
-        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: rustup toolchain install && rustup target add aarch64-unknown-linux-gnu
-      - run: cargo xtask package
-      - uses: actions/upload-artifact@v6
-        with:
-          name: shoal-${{ github.ref_name }}
-          path: target/package/
-          if-no-files-found: error

@@ -36,6 +36,7 @@ mod flags;
 mod floating;
 mod flow;
 mod flows;
+mod from_source;
 mod full_disk;
 mod handover;
 mod harness;

@@ -18,6 +18,7 @@ machines_test!(root_the_same_command_finishes_the_job_after_a_failure, "faults")
 machines_test!(root_a_label_leads_no_machine_command_to_another_machine, "wrong_machine");
 machines_test!(root_all_requests_to_a_machine_share_one_login, "logins");
 machines_test!(root_a_context_goes_on_through_another_manager_of_the_same_cluster, "managers");
+machines_test!(root_a_server_gets_only_the_binary_that_the_release_has_signed, "release");
 machines_test!(root_only_a_shutdown_stops_containers_and_it_does_so_cleanly, "shutdown");
 machines_test!(root_networkd_and_resolved_work_beside_shoal, "neighbours");
 machines_test!(root_nodes_and_published_ports_work_behind_ufw, "ufw");
@@ -32,6 +33,7 @@ fn play(script: &str) {
     let mut command = Command::new("timeout");
     command.args(["900", "bash", &script]).env("SHOAL", shoal_program()).stdin(Stdio::null());
     command.env("SHOAL_PORTABLE", portable_program());
+    command.env("XTASK", shoal_program().with_file_name("xtask"));
     let output = command.output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

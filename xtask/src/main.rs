@@ -1,11 +1,14 @@
 //! Every chore of the project behind one command: `cargo xtask …`.
 
+mod binaries;
 mod build_times;
 mod clients;
 mod commands;
 mod cross;
 mod deny;
+mod from_source;
 mod fuzz;
+mod installers;
 mod machine;
 mod package;
 mod proxy;
@@ -29,6 +32,10 @@ use suite::{LONG_PROFILE, Suite, Tests};
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
+  demo [FLAG…]     make the quick build, with the dashboard if there is Node.js, and run `shoal playground demo`
+  install [--dir DIR] [amd64] [arm64]
+                   build the dashboard and the optimised `shoal`, and put it on the PATH; also the binaries that it
+                   sends to servers of these architectures (on a Mac they are built in Docker)
   test             install what the tests need, build, and run a real test of every capability
   test WORD…       the same for the tests with a WORD in their name, in whichever profile they are
   test --profile NAME
@@ -52,8 +59,11 @@ usage: cargo xtask COMMAND
   web              build the dashboard into web/dist, for the next build of `shoal` to embed (needs Node.js and npm)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
-  package [BINARY] make archives, Debian packages and checksums in target/package, for this machine and, if Rust's target
-                   is installed, for ARM; with BINARY, pack that instead of building (installs lintian)
+  build PLATFORM   build the optimised binary into target/binaries, with the dashboard that `web` has built:
+                   linux-amd64, linux-arm64, macos-amd64 or macos-arm64
+  package [BINARY…]
+                   make archives, Debian packages and checksums in target/package, from these binaries or else from a
+                   build for this machine; for a release also install.sh and Homebrew's formula (installs lintian)
   fuzz MINUTES [TARGET…]
                    run each fuzz target of tests/fuzz for MINUTES (installs g++ and bubblewrap if they are missing)
   fuzz repeat TARGET FILE
@@ -134,7 +144,13 @@ const PACKAGES: &[(&str, &str)] = &[
 const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod")];
 /// What the profiles of CI need besides.
-const CI_PACKAGES: &[(&str, &str)] = &[("knot", "knotd"), ("unbound", "unbound")];
+const CI_PACKAGES: &[(&str, &str)] = &[
+    ("knot", "knotd"),
+    ("unbound", "unbound"),
+    ("lintian", "lintian"),
+    ("minisign", "minisign"),
+    ("ruby", "ruby"),
+];
 /// What only the long tests need.
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
@@ -207,7 +223,11 @@ fn main() -> ExitCode {
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),
-        ["package", binary @ ..] if binary.len() <= 1 => package::package(binary.first().copied()),
+        ["demo", flags @ ..] => from_source::demo(flags),
+        ["install", "--dir", dir, servers @ ..] => from_source::install(Some(dir), servers),
+        ["install", servers @ ..] => from_source::install(None, servers),
+        ["build", platform] => binaries::build_named(platform),
+        ["package", binaries @ ..] => package::package(binaries),
         ["guest", reboot::NAME, binary] if Path::new(binary).is_file() => {
             require_root().and_then(|()| reboot::reboot(Path::new(binary)))
         }

@@ -2,21 +2,18 @@
 //!
 //! `shoal install --root` writes the package's files, so a package and an installation by hand can't differ.
 
-use crate::commands::{cargo, output, root, run, target_dir};
+use crate::binaries::{self, architecture, file_name, native_target, target_of};
+use crate::commands::{output, root, run, target_dir};
+use crate::installers::{Archive, Origin};
 use crate::machine::install;
+use crate::toolchain::Target;
 use crate::web;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const TOOLS: &[(&str, &str)] = &[("lintian", "lintian"), ("binutils", "strip"), ("git", "git")];
-const ARM_TARGET: &str = "aarch64-unknown-linux-gnu";
-const ARM_LINKER: &str = "aarch64-linux-gnu-gcc";
-const ARM_TOOLS: &[(&str, &str)] = &[
-    ("gcc-aarch64-linux-gnu", ARM_LINKER),
-    ("libc6-dev-arm64-cross", "/usr/aarch64-linux-gnu/lib/libc.a"),
-];
 const SCRIPTS: [&str; 4] = ["preinst", "postinst", "prerm", "postrm"];
 
 /// The packages of one version, in one directory.
@@ -29,31 +26,37 @@ pub(crate) struct Release {
     time: String,
 }
 
-/// Packs `binary`, or else builds for this machine and, if Rust's target for it is installed, for ARM.
-pub(crate) fn package(binary: Option<&str>) -> Result<()> {
-    if binary.is_none() {
+/// Packs the `given` binaries, of which one runs on this machine. Without any, it builds that one.
+pub(crate) fn package(given: &[&str]) -> Result<()> {
+    ensure!(cfg!(target_os = "linux"), "packages are made on Debian: try `cargo xtask install`");
+    let origin = Origin::from_environment()?;
+    let mut files: Vec<PathBuf> = given.iter().map(PathBuf::from).collect();
+    if files.is_empty() {
         web::build()?;
+        files.push(binaries::build(native_target()?)?);
     }
-    let own_target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let native = binary.map_or_else(|| build(&own_target), |given| Ok(given.into()))?;
-    let release = Release::new(&target_dir()?.join("package"), &native)?;
-    release.pack_native()?;
-    if binary.is_none() && own_target != ARM_TARGET {
-        let libraries = ["--print", "target-libdir", "--target", ARM_TARGET];
-        if Path::new(&output(Command::new("rustc").current_dir(root()).args(libraries))?).exists() {
-            install(ARM_TOOLS)?;
-            release.pack("arm64", Some(&build(ARM_TARGET)?))?;
-        } else {
-            println!("\nno packages for ARM: `rustup target add {ARM_TARGET}` adds them");
+    let mut found: Vec<(Target, PathBuf)> = Vec::new();
+    for file in files {
+        let target = target_of(&file)?;
+        let is_new = found.iter().all(|(other, _)| *other != target);
+        ensure!(is_new, "`{}` is the second binary for {}", file.display(), target.triple());
+        if let Some(origin) = &origin {
+            origin.require_in(&file)?;
         }
+        found.push((target, file));
+    }
+    let native = found.iter().find(|(target, _)| target.is_native());
+    let (_, native) = native.context("one of the binaries must be for this machine")?;
+    let release = Release::new(&target_dir()?.join("package"), native)?;
+    let mut archives = Vec::new();
+    for (target, file) in &found {
+        archives.push(release.pack(*target, file)?);
+    }
+    match origin {
+        Some(origin) => origin.write_installers(&release.dir, &release.version, &archives)?,
+        None => println!("\nno install.sh and no formula: they need SHOAL_RELEASE_URL"),
     }
     release.write_checksums()
-}
-
-fn build(target: &str) -> Result<PathBuf> {
-    let mut build = cargo(&["build", "--locked", "--profile", "dist", "--target", target]);
-    run(build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", ARM_LINKER))?;
-    Ok(target_dir()?.join(target).join("dist/shoal"))
 }
 
 impl Release {
@@ -73,34 +76,52 @@ impl Release {
 
     /// Makes the archive and the .deb for this machine, and returns the path of the .deb.
     pub(crate) fn pack_native(&self) -> Result<PathBuf> {
-        self.pack(&output(Command::new("dpkg").arg("--print-architecture"))?, None)
+        let target = native_target()?;
+        self.pack(target, &self.native)?;
+        Ok(self.deb_path(architecture(target)))
     }
 
-    /// `architecture` is Debian's name. `foreign` takes the place of the native binary, and is stripped already.
-    fn pack(&self, architecture: &str, foreign: Option<&Path>) -> Result<PathBuf> {
+    /// Makes the archive, and for Linux the .deb. A binary for another machine is stripped already.
+    fn pack(&self, target: Target, source: &Path) -> Result<Archive> {
         let stage = self.dir.join("stage");
         let binary = stage.join("usr/bin/shoal");
-        run(Command::new(&self.native).args(["install", "--root"]).arg(&stage))?;
-        match foreign {
-            Some(foreign) => drop(fs::copy(foreign, &binary)?),
-            None => run(Command::new("strip").arg(&binary))?,
+        if target.is_mac() {
+            fs::create_dir_all(stage.join("usr/bin"))?;
+        } else {
+            run(Command::new(&self.native).args(["install", "--root"]).arg(&stage))?;
         }
-        self.archive(architecture, &binary)?;
-        let deb = self.deb(architecture, &stage)?;
+        if target.is_native() {
+            run(Command::new("strip").arg(&binary))?;
+        } else {
+            run(Command::new("install").arg(source).arg(&binary))?;
+        }
+        let archive = self.archive(target, &binary)?;
+        if !target.is_mac() {
+            let deb = self.deb(architecture(target), &stage)?;
+            run(Command::new("lintian").args(["--allow-root", "--fail-on", "error"]).arg(&deb))?;
+        }
         fs::remove_dir_all(&stage)?;
-        run(Command::new("lintian").args(["--allow-root", "--fail-on", "error"]).arg(&deb))?;
-        Ok(deb)
+        Ok(archive)
     }
 
     /// The binary is all that `shoal install` needs.
-    fn archive(&self, architecture: &str, binary: &Path) -> Result<()> {
-        let name = format!("shoal-{}-linux-{architecture}", self.version);
+    fn archive(&self, target: Target, binary: &Path) -> Result<Archive> {
+        let name = file_name(&self.version, target);
+        let file = format!("{name}.tar.gz");
         let mut tar = Command::new("tar");
-        tar.arg("-czf").arg(self.dir.join(format!("{name}.tar.gz")));
+        tar.arg("-czf").arg(self.dir.join(&file));
         tar.args(["--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"]);
         tar.arg(format!("--mtime=@{}", self.time)).arg(format!("--transform=s,^,{name}/,"));
         tar.arg("-C").arg(binary.parent().context("the binary has no directory")?).arg("shoal");
-        run(tar.arg("-C").arg(root()).args(["LICENSE", "CHANGELOG.md"]))
+        run(tar.arg("-C").arg(root()).args(["LICENSE", "CHANGELOG.md"]))?;
+        let line = output(Command::new("sha256sum").current_dir(&self.dir).arg(&file))?;
+        let digest = line.split(' ').next().unwrap_or_default().to_owned();
+        Ok(Archive { target, file, digest })
+    }
+
+    /// GitHub renames a file with `~` in its name, so the name has the version as Cargo writes it.
+    fn deb_path(&self, architecture: &str) -> PathBuf {
+        self.dir.join(format!("shoal_{}_{architecture}.deb", self.version))
     }
 
     fn deb(&self, architecture: &str, stage: &Path) -> Result<PathBuf> {
@@ -135,7 +156,7 @@ impl Release {
         }
         inside("find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum >DEBIAN/md5sums")?;
         inside("chmod -R u=rwX,go=rX .")?;
-        let deb = self.dir.join(format!("shoal_{version}_{architecture}.deb"));
+        let deb = self.deb_path(architecture);
         let mut build = Command::new("dpkg-deb");
         build.env("SOURCE_DATE_EPOCH", &self.time).args(["--root-owner-group", "-Zgzip", "-z6"]);
         run(build.arg("--build").arg(stage).arg(&deb))?;
@@ -143,8 +164,8 @@ impl Release {
     }
 
     fn write_checksums(&self) -> Result<()> {
-        let line = "sha256sum shoal[-_]* >SHA256SUMS; cat SHA256SUMS";
-        run(Command::new("sh").current_dir(&self.dir).args(["-ec", line]))?;
+        let line = r#"sums=$(sha256sum -- *); echo "$sums" | tee SHA256SUMS"#;
+        run(Command::new("sh").env("LC_ALL", "C").current_dir(&self.dir).args(["-ec", line]))?;
         println!("\nthe packages are in `{}`", self.dir.display());
         Ok(())
     }

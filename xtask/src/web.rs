@@ -1,7 +1,7 @@
 //! Builds the dashboard in `web/`. Cargo only embeds the result, so that the product builds without Node.js.
 
 use crate::commands::{cargo, example, output, root, run};
-use crate::machine::{install, require_root};
+use crate::machine::{install, is_installed, require_root};
 use anyhow::Result;
 use std::process::Command;
 
@@ -13,6 +13,16 @@ pub(crate) fn build() -> Result<()> {
     install(TOOLS)?;
     npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
     npm(&["run", "build"])
+}
+
+/// For a user's first build, which must not depend on Node.js. Returns whether there is a page to embed.
+pub(crate) fn build_if_possible() -> bool {
+    if !TOOLS.iter().all(|(_, program)| is_installed(program)) {
+        println!("The dashboard is not built, because that needs Node.js and npm.");
+    } else if let Err(error) = build_if_stale() {
+        println!("WARNING: going on without building the dashboard: {error:#}");
+    }
+    root().join(BUILT).exists()
 }
 
 /// Builds if a source is newer than the result. Each build makes cargo link `shoal` again.

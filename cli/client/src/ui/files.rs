@@ -14,7 +14,7 @@ pub(super) fn require_page(files: PageFiles) -> Result<()> {
         return Ok(());
     }
     Err(CliError::refused(
-        "this program was built without the dashboard: run `cargo xtask web`, which needs Node.js, and build it again",
+        "this program was built without the dashboard: install Node.js and npm, and run `cargo xtask install`",
     ))
 }
 
@@ -43,6 +43,6 @@ mod tests {
 
     #[test]
     fn a_build_without_the_page_names_the_command() {
-        assert!(require_page(&[]).unwrap_err().to_string().contains("`cargo xtask web`"));
+        assert!(require_page(&[]).unwrap_err().to_string().contains("`cargo xtask install`"));
     }
 }

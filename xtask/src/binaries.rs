@@ -1,0 +1,111 @@
+//! Builds the optimised `shoal` for each platform: the whole program for Linux, and the client alone for macOS.
+
+use crate::commands::{root, run, target_dir};
+use crate::toolchain::{Target, Toolchain};
+use anyhow::{Context, Result, bail};
+use std::fs;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const PROFILE: &str = "dist";
+/// The release is built in this image too.
+const IMAGE: &str = "rust:1-bookworm";
+
+/// Debian's name of the target's processor.
+pub(crate) fn architecture(target: Target) -> &'static str {
+    match target {
+        Target::LinuxAmd64 | Target::MacAmd64 => "amd64",
+        Target::LinuxArm64 | Target::MacArm64 => "arm64",
+    }
+}
+
+/// Such as `linux-arm64`.
+fn platform(target: Target) -> String {
+    let system = if target.is_mac() { "macos" } else { "linux" };
+    format!("{system}-{}", architecture(target))
+}
+
+/// The name of a binary beside the client, and of its archive without `.tar.gz`. The client and `install.sh` rely on it.
+pub(crate) fn file_name(version: &str, target: Target) -> String {
+    format!("shoal-{version}-{}", platform(target))
+}
+
+pub(crate) fn target_named(name: &str) -> Result<Target> {
+    Target::ALL.into_iter().find(|target| platform(*target) == name).with_context(|| {
+        format!("there is no platform `{name}`: use {}", Target::ALL.map(platform).join(", "))
+    })
+}
+
+pub(crate) fn native_target() -> Result<Target> {
+    let native = Target::ALL.into_iter().find(|target| target.is_native());
+    native.context("Shoal is built only on Linux and macOS, on x86-64 or 64-bit ARM")
+}
+
+/// Reads the target from the header of an ELF or Mach-O file.
+pub(crate) fn target_of(binary: &Path) -> Result<Target> {
+    let mut header = [0_u8; 20];
+    let read = fs::File::open(binary).and_then(|mut file| file.read_exact(&mut header));
+    read.with_context(|| format!("failed to read `{}`", binary.display()))?;
+    Ok(match header {
+        [0x7f, b'E', b'L', b'F', .., 62, 0] => Target::LinuxAmd64,
+        [0x7f, b'E', b'L', b'F', .., 183, 0] => Target::LinuxArm64,
+        [0xcf, 0xfa, 0xed, 0xfe, 7, 0, 0, 1, ..] => Target::MacAmd64,
+        [0xcf, 0xfa, 0xed, 0xfe, 12, 0, 0, 1, ..] => Target::MacArm64,
+        _ => bail!("`{}` is no program for Linux or macOS on x86-64 or ARM", binary.display()),
+    })
+}
+
+/// `cargo xtask build PLATFORM`
+pub(crate) fn build_named(name: &str) -> Result<()> {
+    let binary = build(target_named(name)?)?;
+    println!("\nthe binary is `{}`", binary.display());
+    Ok(())
+}
+
+/// Builds into `target/binaries`, with the dashboard that is in `web/dist`, and returns the file.
+pub(crate) fn build(target: Target) -> Result<PathBuf> {
+    let dir = target_dir()?.join("binaries");
+    fs::create_dir_all(&dir)?;
+    let name = file_name(env!("CARGO_PKG_VERSION"), target);
+    if needs_container(target) {
+        build_in_container(target, &dir, &name)?;
+    } else {
+        let (package, program) = if target.is_mac() {
+            ("shoal-portable", "shoal-portable")
+        } else {
+            ("shoal-cli", "shoal")
+        };
+        let built = Toolchain::install(target)?.build(package, program, PROFILE)?;
+        fs::copy(&built, dir.join(&name))
+            .with_context(|| format!("failed to copy `{}`", built.display()))?;
+    }
+    Ok(dir.join(name))
+}
+
+/// A server's binary is linked with Debian's static C library, which a Mac does not have.
+pub(crate) fn needs_container(target: Target) -> bool {
+    cfg!(target_os = "macos") && !target.is_mac()
+}
+
+/// The container has the Mac's own processor, and compiles for the other one without emulation. Two volumes keep the
+/// crates and the compiler's results for the next time.
+fn build_in_container(target: Target, dir: &Path, name: &str) -> Result<()> {
+    let script = format!(
+        "rustup toolchain install; rustup target add {}; cargo xtask build {}; cp /build/binaries/{name} /out/",
+        target.triple(),
+        platform(target)
+    );
+    let mounts = [
+        format!("type=bind,source={},target=/shoal,readonly", root().canonicalize()?.display()),
+        format!("type=bind,source={},target=/out", dir.canonicalize()?.display()),
+        "type=volume,source=shoal-build,target=/build".to_owned(),
+        "type=volume,source=shoal-crates,target=/usr/local/cargo/registry".to_owned(),
+    ];
+    let mut docker = Command::new("docker");
+    docker.args(["run", "--rm", "--init", "--workdir=/shoal", "--env=CARGO_TARGET_DIR=/build"]);
+    docker.args(["--env=SHOAL_RELEASE_KEY", "--env=SHOAL_RELEASE_URL"]);
+    docker.args(mounts.map(|mount| format!("--mount={mount}")));
+    run(docker.args([IMAGE, "sh", "-ec", script.as_str()]))
+        .context("on a Mac, a server's binary is built by a Docker that runs on this computer")
+}
