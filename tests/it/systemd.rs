@@ -27,6 +27,8 @@ machines_test!(root_nodes_and_published_ports_work_behind_nftables_conf, "nftabl
 machines_test!(root_no_request_fails_while_five_machines_reboot, "reboots");
 machines_test!(root_no_new_connection_fails_while_all_ingress_nodes_reboot, "entrance");
 machines_test!(root_machine_commands_survive_being_killed, "kills");
+machines_test!(root_a_dead_machine_is_replaced_and_no_database_starts_empty, "replace");
+machines_test!(root_a_dead_and_a_live_manager_are_replaced_with_their_data, "replace_managers");
 
 fn play(script: &str) {
     let script = format!("{}/it/systemd/{script}.sh", env!("CARGO_MANIFEST_DIR"));

@@ -42,6 +42,8 @@ pub(crate) enum MachineCommand {
     Upgrade(UpgradeArgs),
     /// Reboot the machines of nodes, one after the other
     Reboot(RebootArgs),
+    /// Put a new machine in the place of a dead or a live node, with its role, labels and data
+    Replace(ReplaceArgs),
     /// Drain nodes, take them out of the cluster, and uninstall Shoal there
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
@@ -52,6 +54,16 @@ pub(crate) struct BinaryFlags {
     /// Send this binary instead of the one of the client's version; repeat it for several architectures
     #[arg(long = "binary", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddressFlags {
+    /// Address or interface advertised to other nodes (default: the one that leads to the managers)
+    #[arg(long)]
+    pub(crate) advertise_addr: Option<String>,
+    /// Address or interface for traffic between containers (default: the advertised address)
+    #[arg(long)]
+    pub(crate) data_path_addr: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -73,12 +85,8 @@ pub(crate) struct AddArgs {
     /// Role of the new nodes
     #[arg(long, default_value = "worker")]
     pub(crate) role: Role,
-    /// Address or interface advertised to other nodes (default: the one that leads to the managers)
-    #[arg(long)]
-    pub(crate) advertise_addr: Option<String>,
-    /// Address or interface for traffic between containers (default: the advertised address)
-    #[arg(long)]
-    pub(crate) data_path_addr: Option<String>,
+    #[command(flatten)]
+    pub(crate) addresses: AddressFlags,
     #[command(flatten)]
     pub(crate) binaries: BinaryFlags,
     /// Where ssh logs in, as root or as a user with sudo; HOST may end in :PORT
@@ -97,12 +105,40 @@ pub(crate) struct UpgradeArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RebootArgs {
+    /// Only say which services would be away
+    #[arg(long)]
+    pub(crate) plan: bool,
     /// Reboot a manager even if the cluster has no quorum meanwhile
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs
     #[arg(required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    /// Only say what data the node holds, and what would become of it
+    #[arg(long)]
+    pub(crate) plan: bool,
+    /// Confirm that the old machine is switched off or reinstalled, so that its volumes may go on from copies and backups
+    #[arg(long)]
+    pub(crate) node_is_off: bool,
+    /// Replace the node even if some of its data does not come along, or if it is the only way in for visitors
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// Role of the new node (default: that of the old one)
+    #[arg(long)]
+    pub(crate) role: Option<Role>,
+    #[command(flatten)]
+    pub(crate) addresses: AddressFlags,
+    #[command(flatten)]
+    pub(crate) binaries: BinaryFlags,
+    /// Name or ID of the old node
+    pub(crate) node: String,
+    /// Where ssh logs in to the new machine, as root or as a user with sudo; HOST may end in :PORT
+    #[arg(required_unless_present = "plan", value_name = "USER@HOST")]
+    pub(crate) destination: Option<Destination>,
 }
 
 #[derive(Debug, Args)]

@@ -75,10 +75,12 @@ pub(crate) async fn follow_return(
 
 /// A cluster that still has nodes of 0.1.0 keeps no set of nodes in service, so there is nothing to wait for.
 pub(crate) fn unless_too_old(outcome: Result<()>) -> Result<()> {
-    match outcome.as_ref().err().and_then(CliError::code) {
-        Some(ErrorCode::NotFound | ErrorCode::FailedPrecondition) => Ok(()),
-        _ => outcome,
-    }
+    outcome.or_else(|error| if is_too_old(&error) { Ok(()) } else { Err(error) })
+}
+
+/// Whether a request about the entrance has failed because the cluster still has nodes of 0.1.0.
+pub(crate) const fn is_too_old(error: &CliError) -> bool {
+    matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::FailedPrecondition))
 }
 
 async fn follow(

@@ -5,10 +5,10 @@ use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
 use super::docker;
 use super::health::absence;
 use super::progress::{describe, failure, say, wait_for};
-use super::remote::{INACTIVE, Machine};
+use super::remote::{INACTIVE, Machine, REMOVED_FILE};
 use crate::args::GlobalFlags;
 use crate::args::cluster::Role;
-use crate::args::machine::AddArgs;
+use crate::args::machine::{AddArgs, AddressFlags};
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::volume_programs::Needs;
@@ -52,7 +52,7 @@ pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
         }
     }
     let work = machines.iter().map(async |machine| {
-        let added = add_one(&cluster, machine, args, &binaries).await;
+        let added = add_one(&cluster, machine, args.role, &args.addresses, &binaries).await;
         added.map_err(|error| failure(&machine.name, &error))
     });
     let mut added = Vec::new();
@@ -79,33 +79,41 @@ pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
     Ok(())
 }
 
-async fn add_one(
+/// Installs Shoal and joins the machine, as far as that is needed, and returns its node once that is ready.
+pub(super) async fn add_one(
     cluster: &Cluster,
     machine: &Machine,
-    args: &AddArgs,
+    role: Role,
+    addresses: &AddressFlags,
     binaries: &Binaries,
 ) -> Result<Node> {
+    let owes_leave = machine.owes_leave().await?;
     // A member keeps its binary: changing that is the job of `machine upgrade`, with its checks.
-    if !(machine.facts.is_daemon_running && member(cluster, machine).await?.is_some()) {
+    if owes_leave || !(machine.facts.is_daemon_running && member(cluster, machine).await?.is_some())
+    {
         machine.install(binaries).await?;
+    }
+    if owes_leave {
+        machine.leave().await?;
+        machine.run("end its removal", &format!("rm -f {REMOVED_FILE}")).await?;
     }
     // Before the join, so that the node reports them from the start.
     let needs = cluster.retry(async || Needs::of_cluster(&cluster.client).await).await?;
-    for program in needs.programs(args.role == Role::Manager) {
+    for program in needs.programs(role == Role::Manager) {
         machine.provide(program).await;
     }
     if member(cluster, machine).await?.is_none() {
         machine.say("joining");
-        join(cluster, machine, args).await?;
+        join(cluster, machine, role, addresses).await?;
     }
     let left = || CliError::refused("it has left the cluster again");
     let node = member(cluster, machine).await?.ok_or_else(left)?;
     let is_manager = node.spec.role == Some(NodeRole::Manager);
     // A worker that claims a manager's id would later be sent the unlock key, and could become the user's context.
-    if args.role == Role::Manager || !is_manager {
+    if role == Role::Manager || !is_manager {
         cluster.remember(&node.id, machine.destination()).await?;
     }
-    if args.role == Role::Manager && !is_manager {
+    if role == Role::Manager && !is_manager {
         let hint = format!("`shoal node promote {}` makes it a manager", node.id);
         return Err(CliError::Refused(format!("it is already a worker: {hint}")));
     }
@@ -133,7 +141,7 @@ async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
     node.map(Some).ok_or_else(|| {
         CliError::Refused(format!(
             "it is already part of another cluster, or was removed from this one: take it out with \
-             `shoal --host {} leave`\n{}",
+             `shoal --host {} leave --force`, which keeps its volumes\n{}",
             machine.destination().url(),
             info.error
         ))
@@ -141,9 +149,14 @@ async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
 }
 
 /// A manager that joins at the same time can leave the cluster without a leader for a moment.
-async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()> {
+async fn join(
+    cluster: &Cluster,
+    machine: &Machine,
+    role: Role,
+    addresses: &AddressFlags,
+) -> Result<()> {
     // All attempts share one token, or a machine could collect tokens by pretending to fail.
-    let role = if args.role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
+    let role = if role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
     let query = CreateTokenQuery { role };
     let create = async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await;
     let token = cluster.retry(create).await?.token;
@@ -156,7 +169,7 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
                 .ok_or_else(|| CliError::refused("there is none"))
         })
         .await?;
-        match join_at(machine, &leader.addr, &token, args).await {
+        match join_at(machine, &leader.addr, &token, addresses).await {
             Err(CliError::Daemon { code: ErrorCode::Unavailable, message, .. }) => {
                 if Instant::now() >= end {
                     let (host, port) = leader.addr.rsplit_once(':').unwrap_or_default();
@@ -171,12 +184,17 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
     .await
 }
 
-async fn join_at(machine: &Machine, addr: &str, token: &str, args: &AddArgs) -> Result<()> {
+async fn join_at(
+    machine: &Machine,
+    addr: &str,
+    token: &str,
+    addresses: &AddressFlags,
+) -> Result<()> {
     let request = JoinRequest {
         remote_addrs: vec![addr.to_owned()],
         join_token: Sensitive(token.to_owned()),
-        advertise_addr: args.advertise_addr.clone().unwrap_or_default(),
-        data_path_addr: args.data_path_addr.clone().unwrap_or_default(),
+        advertise_addr: addresses.advertise_addr.clone().unwrap_or_default(),
+        data_path_addr: addresses.data_path_addr.clone().unwrap_or_default(),
         ..JoinRequest::default()
     };
     let joined = machine.client()?.post(&["swarm", "join"]).body(&request).send();
@@ -184,7 +202,7 @@ async fn join_at(machine: &Machine, addr: &str, token: &str, args: &AddArgs) -> 
 }
 
 /// Has the new nodes shake hands with all others, which they would otherwise do only once they share a network.
-async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> {
+pub(super) async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> {
     say("mesh", "checking the paths between the nodes");
     for node in added {
         cluster.add_label(&node.id, FULL_MESH_LABEL, LABEL_VALUE).await?;

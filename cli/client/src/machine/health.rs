@@ -46,6 +46,27 @@ impl Baseline {
     }
 }
 
+/// Waits until the services with these names have all their replicas.
+pub(super) async fn await_services(
+    cluster: &Cluster,
+    names: &BTreeSet<&str>,
+    limit: Duration,
+) -> Result<()> {
+    wait_for("the services to start", limit, async || {
+        let found = problems(cluster, &[]).await?;
+        let mut lacks = names.iter().map(|name| lack_of_replicas(name));
+        match lacks.find(|lack| found.contains_key(lack)) {
+            Some(lack) => Err(CliError::Refused(format!("{lack}: `shoal svc explain` says why"))),
+            None => Ok(()),
+        }
+    })
+    .await
+}
+
+fn lack_of_replicas(service: &str) -> String {
+    format!("service `{service}` lacks replicas")
+}
+
 /// Each problem has the same text for as long as it lasts. Its size is the number of missing replicas, or else 1.
 async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, u64>> {
     let client = &cluster.client;
@@ -68,7 +89,7 @@ async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, 
         let missing =
             progress.map(|progress| progress.desired_tasks.saturating_sub(progress.ready_tasks))?;
         if missing > 0 {
-            found.insert(format!("service `{name}` lacks replicas"), missing);
+            found.insert(lack_of_replicas(name), missing);
         }
     }
     Ok(found)
@@ -95,6 +116,11 @@ fn broken_paths(check: &MeshCheck) -> Vec<String> {
     found
 }
 
+/// What the node's absence would cost, by the leader's forecast.
+pub(super) async fn what_if(cluster: &Cluster, node: &Node) -> Result<NodeLoss> {
+    cluster.retry(async || cluster.client.v1(&WHAT_IF, &[&node.id]).send().await).await
+}
+
 /// Why the cluster has no quorum while `node` is away, by the leader's count. `None`: it keeps it.
 pub(super) async fn quorum_loss(cluster: &Cluster, node: &Node) -> Result<Option<String>> {
     let node = cluster.node(&node.id).await?;
@@ -102,8 +128,7 @@ pub(super) async fn quorum_loss(cluster: &Cluster, node: &Node) -> Result<Option
     if !is_reachable_manager(&node) {
         return Ok(None);
     }
-    let loss =
-        cluster.retry(async || cluster.client.v1(&WHAT_IF, &[&node.id]).send().await).await?;
+    let loss = what_if(cluster, &node).await?;
     Ok((!loss.keeps_quorum).then(|| {
         let NodeLoss { managers, managers_left, .. } = loss;
         format!("the quorum would be lost: {managers_left} of {managers} managers would be left, and it takes a majority")

@@ -15,6 +15,7 @@ mod reboot;
 mod release;
 mod remote;
 mod remove;
+mod replace;
 mod ssh;
 mod upgrade;
 
@@ -32,6 +33,7 @@ pub(crate) async fn dispatch(flags: &GlobalFlags, command: MachineCommand) -> Re
             MachineCommand::Add(args) => add::add(flags, &args).await,
             MachineCommand::Upgrade(args) => upgrade::upgrade(flags, &args).await,
             MachineCommand::Reboot(args) => reboot::reboot(flags, &args).await,
+            MachineCommand::Replace(args) => Box::pin(replace::replace(flags, &args)).await,
             MachineCommand::Rm(args) => remove::remove(flags, &args).await,
         }
     }))

@@ -4,14 +4,15 @@
 //! An ingress node leaves the set of nodes in service first, while the whole machine still works.
 
 use super::cluster::{Cluster, name};
-use super::health::{Baseline, quorum_loss};
-use super::progress::{failure, wait_for};
+use super::health::{Baseline, quorum_loss, what_if};
+use super::progress::{describe, failure, say, wait_for};
 use super::remote::Machine;
 use crate::args::GlobalFlags;
 use crate::args::machine::RebootArgs;
 use crate::commands::print;
 use crate::connection::login::LOGIN_PAUSE;
 use crate::error::{CliError, Result};
+use crate::render::node_loss;
 use shoal_wire::docker::node::Node;
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ const RECOVERY_MAX: Duration = Duration::from_secs(600);
 
 pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()> {
     let mut cluster = Cluster::open(flags).await?;
+    if args.plan {
+        return plan(&cluster, &args.nodes).await;
+    }
     let mut turns = Vec::<(Node, Machine)>::new();
     for given in &args.nodes {
         let node = cluster.node(given).await?;
@@ -49,6 +53,26 @@ pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()>
     Ok(())
 }
 
+async fn plan(cluster: &Cluster, nodes: &[String]) -> Result<()> {
+    for given in nodes {
+        let node = cluster.node(given).await?;
+        for line in node_loss::during_reboot(&what_if(cluster, &node).await?) {
+            print(&format!("{}: {line}\n", name(&node)))?;
+        }
+    }
+    Ok(())
+}
+
+/// Each reboot moves tasks, so the leader is asked at each node's turn. A node that is down has no forecast, and may
+/// need its reboot all the more.
+async fn announce_absences(cluster: &Cluster, node: &Node) {
+    let lines = match what_if(cluster, node).await {
+        Ok(loss) => node_loss::during_reboot(&loss),
+        Err(error) => vec![format!("can't tell which services will be away: {}", describe(&error))],
+    };
+    lines.iter().for_each(|line| say(&name(node), line));
+}
+
 async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()> {
     if force {
         return Ok(());
@@ -68,6 +92,7 @@ async fn reboot_one(
     (node, machine): (&Node, &Machine),
     force: bool,
 ) -> Result<()> {
+    announce_absences(cluster, node).await;
     let key = cluster.unlock_key(node).await?;
     let had_failed = cluster.has_failed_proxy(node).await;
     cluster.leave_entrance(node).await?;

@@ -32,6 +32,9 @@ pub(super) const SHOAL: &str = "$shoal --host unix:///run/shoal/shoal.sock";
 pub(super) const DAEMON_PID: &str = "systemctl show --value --property MainPID shoal.service";
 /// A file with the id of the node that `machine rm` is taking off the machine. It outlasts the node's certificate.
 pub(super) const LEAVING_FILE: &str = "$shoal.leaving";
+/// A file with the id of a node that `machine rm` has removed while its daemon did not run. It stays for as long as that
+/// node's data does.
+pub(super) const REMOVED_FILE: &str = "/etc/shoal/removed-node";
 /// Prints the node's certificate, which is public, and which autolock does not seal.
 const READ_CERTIFICATE: &str = r#"root=$(sed -n 's/.*"data-root" *: *"\([^"]*\)".*/\1/p' /etc/shoal/daemon.json 2>/dev/null); cat "${root:-/var/lib/shoal}/certs/node.crt" 2>/dev/null; true"#;
 /// Longest time for a daemon to return to its cluster, or to end a join.
@@ -150,6 +153,30 @@ impl Machine {
         }
         let script = format!("cat {LEAVING_FILE} 2>/dev/null; true");
         Ok(self.run("look for an unfinished removal", &script).await?.trim().parse().ok())
+    }
+
+    /// Whether the machine still is the node that `machine rm` has removed from it.
+    pub(super) async fn owes_leave(&self) -> Result<bool> {
+        let script = format!("cat {REMOVED_FILE} 2>/dev/null; true");
+        let noted = self.run("look for an earlier removal", &script).await?;
+        match noted.trim().parse::<NodeId>() {
+            Ok(id) => Ok(self.node_id().await? == Some(id)),
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Has the daemon forget its cluster, which must not count it as a manager any more.
+    pub(super) async fn leave(&self) -> Result<()> {
+        let client = self.client()?;
+        // Without `force`, a former manager would first need its new certificate.
+        wait_for("the node to leave", SETTLE_MAX, async || {
+            if self.membership().await?.local_node_state == INACTIVE {
+                return Ok(());
+            }
+            self.say("leaving the cluster");
+            client.post(&["swarm", "leave"]).query(&[("force", true)]).send().await
+        })
+        .await
     }
 
     /// Waits until a daemon that has just started is back in its cluster. A manager with autolock needs the `key`.

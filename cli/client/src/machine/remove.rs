@@ -5,7 +5,7 @@
 use super::cluster::{Cluster, Found, is_reachable_manager, name};
 use super::health::Baseline;
 use super::progress::{describe, failure, say, wait_for};
-use super::remote::{INACTIVE, LEAVING_FILE, Machine, SHOAL};
+use super::remote::{LEAVING_FILE, Machine, REMOVED_FILE, SHOAL};
 use crate::args::GlobalFlags;
 use crate::args::machine::RemoveArgs;
 use crate::client::protocol;
@@ -45,7 +45,7 @@ pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()>
     Ok(())
 }
 
-async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Result<()> {
+pub(super) async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Result<()> {
     let node = cluster.node(id).await?;
     let mut others = cluster.nodes().await?;
     others.retain(|other| other.id != id);
@@ -54,7 +54,7 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     }
     let machine = machine_of(cluster, &node).await.map_err(|error| {
         CliError::Refused(format!(
-            "{}\nif the machine is gone for good or has left, use `shoal node demote` and `shoal node rm`",
+            "{}\nif the machine is gone for good or has left, use `shoal machine replace`, or `shoal node demote` and `shoal node rm`",
             describe(&error)
         ))
     })?;
@@ -87,7 +87,13 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     let node_id: NodeId = id.parse().map_err(protocol)?;
     let note = format!("echo {node_id} >{LEAVING_FILE} && sync {LEAVING_FILE}");
     machine.run("note the removal", &note).await?;
-    leave(&machine).await?;
+    if machine.facts.is_daemon_running {
+        machine.leave().await?;
+    } else {
+        // Only a daemon can leave, so that is left to a later `machine add`.
+        let note = format!("mkdir -p /etc/shoal && echo {node_id} >{REMOVED_FILE}");
+        machine.run("note the removal", &note).await?;
+    }
     machine.say("uninstalling");
     machine.run("uninstall", &format!("{uninstall} && rm -f {LEAVING_FILE}")).await?;
     remove_record(cluster, id).await
@@ -112,7 +118,7 @@ async fn machine_of(cluster: &Cluster, node: &Node) -> Result<Option<Machine>> {
     silent.await.map_err(|_| refusal)
 }
 
-async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
+pub(super) async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     let delete =
         async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).warnings().await;
     cluster.retry(delete).await?.iter().for_each(|text| say("WARNING", text));
@@ -161,7 +167,7 @@ fn forget_context(cluster: &Cluster) -> Result<()> {
 }
 
 /// The leader refuses a demotion that would cost the quorum, so this comes before any other change.
-async fn demote(cluster: &Cluster, node: &Node) -> Result<()> {
+pub(super) async fn demote(cluster: &Cluster, node: &Node) -> Result<()> {
     if node.spec.role == Some(NodeRole::Manager) {
         say(&name(node), "demoting");
         cluster.change(&node.id, |spec| spec.role = Some(NodeRole::Worker)).await?;
@@ -207,20 +213,4 @@ async fn drain(cluster: &Cluster, id: &str) -> Result<()> {
             "`shoal node activate` undoes the drain, and the same command removes the node anyway";
         CliError::Refused(format!("{}\n{ways}", describe(&error)))
     })
-}
-
-async fn leave(machine: &Machine) -> Result<()> {
-    if !machine.facts.is_daemon_running {
-        return Ok(());
-    }
-    let client = machine.client()?;
-    // The cluster counts it as a worker by now. Without `force`, the node would first need its new certificate.
-    wait_for("the node to leave", DEMOTION_MAX, async || {
-        if machine.membership().await?.local_node_state == INACTIVE {
-            return Ok(());
-        }
-        machine.say("leaving the cluster");
-        client.post(&["swarm", "leave"]).query(&[("force", true)]).send().await
-    })
-    .await
 }

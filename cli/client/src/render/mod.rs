@@ -9,6 +9,7 @@ pub(crate) mod list;
 pub(crate) mod node_loss;
 pub(crate) mod plan;
 pub(crate) mod pretty;
+pub(crate) mod replacement;
 pub(crate) mod template;
 pub(crate) mod unset;
 pub(crate) mod usage;

@@ -1,4 +1,4 @@
-//! The text of `node what-if`.
+//! The text of `node what-if`, and what `machine reboot` says of the same forecast.
 
 use super::human;
 use super::plan;
@@ -28,6 +28,28 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
     let plans = loss.services.iter().map(|other| format!("\n{}", plan::service(other)));
     format!("If node {} dies:\n{lines}{}", escaped(&loss.node), plans.collect::<String>())
+}
+
+/// One line for each service that will not answer at all while the node reboots, or one that says that there is none.
+pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
+    let away = loss.services.iter().filter(|plan| plan.serving_min == Some(0));
+    let mut lines = Vec::from_iter(away.map(|plan| {
+        let target = plan.tasks.iter().find(|task| task.step == TaskStep::Move);
+        let end = match target.and_then(|task| task.to.as_ref()) {
+            Some(node) => format!("it has started on {node}, or the machine is back"),
+            None => "the machine is back".to_owned(),
+        };
+        escaped(&format!("service {} will be AWAY until {end}", plan.name))
+    }));
+    if lines.is_empty() {
+        lines.push("no service will be away".to_owned());
+    }
+    if !loss.keeps_quorum {
+        lines.push(
+            "the cluster will have no quorum, so nothing can be changed meanwhile".to_owned(),
+        );
+    }
+    lines
 }
 
 fn service(plan: &ServicePlan) -> Option<String> {

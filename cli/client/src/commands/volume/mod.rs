@@ -5,6 +5,7 @@ mod copies;
 pub(super) mod drain;
 mod follow;
 mod replace;
+pub(crate) mod rescue;
 mod restore;
 mod verify;
 

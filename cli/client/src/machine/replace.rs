@@ -1,0 +1,334 @@
+//! `shoal machine replace`
+//!
+//! The old node's record is removed last, because a later run finds its labels and its volumes by it.
+
+use super::add::{add_one, check_mesh};
+use super::binary::Binaries;
+use super::cluster::{Cluster, name};
+use super::health::await_services;
+use super::progress::{describe, failure, say, wait_for};
+use super::remote::Machine;
+use super::remove::{demote, remove_one, remove_record};
+use crate::args::GlobalFlags;
+use crate::args::cluster::Role;
+use crate::args::machine::{RemoveArgs, ReplaceArgs};
+use crate::commands::departure::is_too_old;
+use crate::commands::print;
+use crate::commands::volume::rescue;
+use crate::destination::{Destination, SSH_LABEL};
+use crate::error::{CliError, Result};
+use crate::render;
+use shoal_model::NodeStatus;
+use shoal_wire::docker::node::{Node, NodeRole, NodeSpec, NodeState};
+use shoal_wire::v1::ingress::{INGRESS, IngressNode, PublicAddresses, SET_ADDRESSES};
+use shoal_wire::v1::replacement::{HeldVolume, REPLACEMENT, Replacement, Rescue};
+use shoal_wire::v1::volume::LIST;
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+/// Marks the old node. Its value is the role of the new one, which the old one's demotion would hide from a later run.
+const REPLACING_LABEL: &str = "shoal.being-replaced";
+/// The leader knows within this time whether a node answers.
+const VERDICT_MAX: Duration = Duration::from_secs(30);
+/// A database may replay its log for minutes.
+const START_MAX: Duration = Duration::from_secs(600);
+
+pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<()> {
+    let mut cluster = Cluster::open(flags).await?;
+    let old = find(&cluster, &args.node).await?;
+    let destination = args.destination.as_ref().filter(|_| !args.plan);
+    if let Some(destination) = destination
+        && is_ready_at(&cluster, &old, destination).await
+    {
+        return print(&format!(
+            "{} is ready at {destination}: nothing is left to do.\n",
+            name(&old)
+        ));
+    }
+    let old = await_verdict(&cluster, &old, args.node_is_off).await?;
+    let plan = ask_plan(&cluster, &old).await?;
+    print(&render::replacement::text(&plan, SystemTime::now().into()))?;
+    let Some(destination) = destination else { return Ok(()) };
+    check_consent(&plan, args).map_err(|error| failure(&name(&old), &error))?;
+    let binaries = Binaries::load(&args.binaries)?;
+    let machine = log_in(&cluster, &old, destination).await;
+    let machine = machine.map_err(|error| failure(&destination.host, &error))?;
+
+    let job = Job { args, old: &old, plan: &plan, machine: &machine };
+    let (new, left) = job.run(&mut cluster, &binaries).await.map_err(|error| {
+        if matches!(error, CliError::Exit(_)) {
+            return error;
+        }
+        let error = failure(&name(&old), &error);
+        CliError::Refused(format!("{error}\nRun the same command again to finish the replacement."))
+    })?;
+    let role = new.spec.role.unwrap_or_default();
+    print(&format!("{} is replaced by {} at {destination}, a {role}.\n", name(&old), name(&new)))?;
+    warn_of_rest(&left);
+    await_services(&cluster, &returning(&plan, &left), START_MAX).await
+}
+
+/// The node that the user means. The new machine may have joined under the same host name already.
+async fn find(cluster: &Cluster, given: &str) -> Result<Node> {
+    let mut named = cluster.nodes().await?;
+    named.retain(|node| node.description.hostname == given);
+    if named.iter().any(is_marked) {
+        named.retain(is_marked);
+    } else if named.len() > 1 {
+        named.retain(|node| node.status.state != NodeState::Ready);
+    }
+    match named.pop() {
+        Some(node) if named.is_empty() => Ok(node),
+        _ => cluster.node(given).await,
+    }
+}
+
+fn is_marked(node: &Node) -> bool {
+    node.spec.labels.contains_key(REPLACING_LABEL)
+}
+
+/// Whether the name now stands for the new machine, as after a finished replacement that has kept it.
+async fn is_ready_at(cluster: &Cluster, node: &Node, destination: &Destination) -> bool {
+    node.status.state == NodeState::Ready
+        && cluster.destination(node).is_ok_and(|known| known == *destination)
+        && cluster.machine(node).await.is_ok()
+}
+
+/// Waits until the leader knows whether the node answers. That takes a moment after its death, and after an election.
+async fn await_verdict(cluster: &Cluster, node: &Node, is_off: bool) -> Result<Node> {
+    wait_for(&format!("the leader's verdict on `{}`", name(node)), VERDICT_MAX, async || {
+        let node = cluster.node(&node.id).await?;
+        match node.status.state {
+            NodeState::Unknown => Err(CliError::refused("it is neither ready nor down")),
+            NodeState::Ready if is_off => {
+                Err(CliError::refused("it answers, so it is not off: leave out `--node-is-off`"))
+            }
+            _ => Ok(node),
+        }
+    })
+    .await
+}
+
+async fn ask_plan(cluster: &Cluster, node: &Node) -> Result<Replacement> {
+    let ask = async || cluster.client.v1(&REPLACEMENT, &[&node.id]).send().await;
+    let other_way = "use `shoal machine add`, the commands of `shoal volume`, and `shoal node rm`";
+    cluster.retry(ask).await.map_err(|error| error.or_old_daemon(other_way))
+}
+
+/// Names all flags that are missing at once.
+fn check_consent(plan: &Replacement, args: &ReplaceArgs) -> Result<()> {
+    let mut reasons = Vec::from_iter(plan.refusal.as_deref().filter(|_| !args.force));
+    let is_taken_over =
+        |held: &HeldVolume| matches!(held.rescue, Rescue::Failover | Rescue::Restore);
+    if !args.node_is_off && plan.volumes.iter().any(is_taken_over) {
+        reasons.push(
+            "a machine that has only lost its network goes on writing to its volumes: make sure that \
+             it is switched off or reinstalled, and add --node-is-off",
+        );
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Refused(format!("nothing was changed\n{}", reasons.join("\n"))))
+}
+
+async fn log_in(cluster: &Cluster, old: &Node, destination: &Destination) -> Result<Machine> {
+    let machine = Machine::connect(destination, &destination.host).await.map_err(|error| {
+        if !cluster.destination(old).is_ok_and(|known| known.host == destination.host) {
+            return error;
+        }
+        CliError::Refused(format!(
+            "{}\nA reinstalled machine has a new host key. If ssh complains of that, forget the old one \
+             with `ssh-keygen -R HOST`, for the host that it names, and run this command again",
+            describe(&error)
+        ))
+    })?;
+    if machine.node_id().await?.is_some_and(|id| id.to_string() == old.id) {
+        return Err(CliError::Refused(format!(
+            "this machine is still the node `{}`, with all its data: start its daemon, or name another \
+             machine, or reinstall it",
+            name(old)
+        )));
+    }
+    Ok(machine)
+}
+
+/// A replacement to which the user has agreed.
+struct Job<'a> {
+    args: &'a ReplaceArgs,
+    /// As it was before this run.
+    old: &'a Node,
+    plan: &'a Replacement,
+    machine: &'a Machine,
+}
+
+impl Job<'_> {
+    /// Returns the new node, and what was still on the old one when that was removed.
+    async fn run(&self, cluster: &mut Cluster, binaries: &Binaries) -> Result<(Node, Replacement)> {
+        let Self { args, old, plan, machine } = *self;
+        let role = self.role();
+        let word = if role == Role::Manager { NodeRole::Manager } else { NodeRole::Worker };
+        cluster.add_label(&old.id, REPLACING_LABEL, word.as_str()).await?;
+        if plan.lost {
+            // These need no new machine, and their services are waiting.
+            self.rescue_volumes(cluster, None).await?;
+            // A dead manager would make the quorum larger while the new one joins.
+            demote(cluster, old).await?;
+        }
+        let added = add_one(cluster, machine, role, &args.addresses, binaries).await;
+        let new = added.map_err(|error| failure(&machine.name, &error))?;
+        if new.id == old.id {
+            return Err(CliError::refused("the new machine is this node itself"));
+        }
+        cluster.change(&new.id, |spec| inherit_labels(spec, &old.spec)).await?;
+        check_mesh(cluster, std::slice::from_ref(&new)).await?;
+        self.hand_over_visitors(cluster, &new).await?;
+        self.rescue_volumes(cluster, Some(&new)).await?;
+        let left = ask_plan(cluster, old).await?;
+        self.remove_old(cluster, &left).await?;
+        Ok((new, left))
+    }
+
+    fn role(&self) -> Role {
+        let noted = self.old.spec.labels.get(REPLACING_LABEL).and_then(|word| word.parse().ok());
+        let is_manager = noted.or(self.old.spec.role) == Some(NodeRole::Manager);
+        self.args.role.unwrap_or(if is_manager { Role::Manager } else { Role::Worker })
+    }
+
+    /// Takes the volumes off the old node. Without the `new` one, only those that fail over.
+    async fn rescue_volumes(&self, cluster: &Cluster, new: Option<&Node>) -> Result<()> {
+        let is_due = |held: &HeldVolume| new.is_some() || held.rescue == Rescue::Failover;
+        let mut errors = Vec::new();
+        for planned in ask_plan(cluster, self.old).await?.volumes.into_iter().filter(is_due) {
+            rescue::await_operation(&cluster.client, &planned.id).await?;
+            // An operation takes along the other volumes of a task.
+            let volumes = ask_plan(cluster, self.old).await?.volumes;
+            let Some(held) = volumes.into_iter().filter(is_due).find(|held| held.id == planned.id)
+            else {
+                continue;
+            };
+            let target = match new {
+                Some(new) => target(cluster, &held, new).await?,
+                None => None,
+            };
+            let done =
+                rescue::carry_out(&cluster.client, &held, target, self.args.node_is_off).await;
+            match done {
+                Err(error @ CliError::Exit(_)) => return Err(error),
+                Err(error) => errors.push(describe(&error)),
+                Ok(()) => {}
+            }
+        }
+        // A failover that has failed gets another turn when the new node is there.
+        if errors.is_empty() || new.is_none() || (self.args.force && self.plan.lost) {
+            errors.iter().for_each(|error| say("WARNING", error));
+            return Ok(());
+        }
+        if self.plan.lost {
+            errors.push("--force goes on without that data, and its tasks wait".to_owned());
+        }
+        Err(CliError::Refused(errors.join("\n")))
+    }
+
+    /// Confirms for the new node those public addresses of the old one that its machine has.
+    async fn hand_over_visitors(&self, cluster: &Cluster, new: &Node) -> Result<()> {
+        let ask = async || cluster.client.v1(&INGRESS, &[]).send().await;
+        let nodes = match cluster.retry(ask).await {
+            // A cluster that still has a node of 0.1.0 has no confirmed addresses.
+            Err(error) if is_too_old(&error) => return Ok(()),
+            answer => answer?.nodes,
+        };
+        let listed = |id: &str| nodes.iter().find(|node| node.id == id);
+        let Some(IngressNode { addresses, .. }) = listed(&self.old.id) else { return Ok(()) };
+        if listed(&new.id).is_some_and(|node| !node.addresses.is_empty()) {
+            return Ok(());
+        }
+        let script = "ip -oneline address show 2>/dev/null; true";
+        let own = self.machine.run("list its addresses", script).await?;
+        let is_kept = |address: &&String| {
+            **address == self.machine.destination().host || own.contains(&format!(" {address}/"))
+        };
+        let kept = Vec::from_iter(addresses.iter().filter(is_kept).cloned());
+        if self.plan.lost && !kept.is_empty() {
+            say(&name(new), &format!("visitors reach it at {}", kept.join(" and ")));
+            set_addresses(cluster, &self.old.id, Vec::new()).await?;
+            return set_addresses(cluster, &new.id, kept).await;
+        }
+        if !addresses.is_empty() {
+            let hint = format!("run `shoal ingress address {} ADDRESS`", name(new));
+            say("WARNING", &format!("the new node gets into no DNS record until you {hint}"));
+        } else if new.status.addr != self.old.status.addr {
+            let text =
+                "if your DNS or a load balancer names the old machine, give it the new address";
+            say(&name(new), text);
+        }
+        Ok(())
+    }
+
+    /// A machine that answers is emptied and uninstalled. Of a dead one only the record goes.
+    async fn remove_old(&self, cluster: &mut Cluster, left: &Replacement) -> Result<()> {
+        let id = &self.old.id;
+        let removal = RemoveArgs { purge: false, force: self.args.force, nodes: vec![id.clone()] };
+        if !(left.lost && self.plan.lost) {
+            return remove_one(cluster, id, &removal).await;
+        }
+        // An earlier run may have ended between the node's leaving and the removal of Shoal from its machine.
+        let has_left = is_marked(self.old) && self.old.status.message == NodeStatus::LEFT;
+        if has_left && remove_one(cluster, id, &removal).await.is_ok() {
+            return Ok(());
+        }
+        remove_record(cluster, id).await
+    }
+}
+
+/// The new node keeps the labels that it has, and so its own ssh address.
+fn inherit_labels(new: &mut NodeSpec, old: &NodeSpec) {
+    for (key, value) in &old.labels {
+        if key != SSH_LABEL && key != REPLACING_LABEL {
+            new.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+    }
+}
+
+/// The new node, unless it can't take the volume. The leader then chooses another.
+async fn target(cluster: &Cluster, volume: &HeldVolume, new: &Node) -> Result<Option<String>> {
+    let all = cluster.retry(async || cluster.client.v1(&LIST, &[]).send().await).await?;
+    let has_namesake = all.iter().any(|other| other.node_id == new.id && other.name == volume.name);
+    let lacks_restic = new.missing_programs.iter().any(|program| program == "restic");
+    let is_unfit = has_namesake || (volume.rescue == Rescue::Restore && lacks_restic);
+    Ok((!is_unfit).then(|| new.id.clone()))
+}
+
+async fn set_addresses(cluster: &Cluster, id: &str, addresses: Vec<String>) -> Result<()> {
+    let body = PublicAddresses { addresses };
+    cluster.retry(async || cluster.client.v1(&SET_ADDRESSES, &[id]).body(&body).send().await).await
+}
+
+/// Says what does not run, and how to go on.
+fn warn_of_rest(left: &Replacement) {
+    for HeldVolume { name, used_by, .. } in left.volumes.iter().filter(|held| is_waited_for(held)) {
+        let text = format!(
+            "{} does not start until volume `{name}` has data: use `shoal volume restore` or `adopt`, \
+             or `shoal volume reset {name}` to start empty",
+            used_by.join(", ")
+        );
+        say("WARNING", &text);
+    }
+    left.pins.iter().for_each(|pin| say("WARNING", &render::replacement::pin(pin)));
+}
+
+fn is_waited_for(volume: &HeldVolume) -> bool {
+    volume.rescue != Rescue::PerNode && !volume.used_by.is_empty()
+}
+
+/// The services whose data has come along, and that nothing else is known to keep from starting.
+fn returning<'a>(plan: &'a Replacement, left: &'a Replacement) -> BTreeSet<&'a str> {
+    let mut held_up = services(&left.volumes);
+    held_up.extend(left.pins.iter().map(|pin| pin.service.as_str()));
+    &services(&plan.volumes) - &held_up
+}
+
+fn services(volumes: &[HeldVolume]) -> BTreeSet<&str> {
+    let slots = volumes.iter().filter(|held| is_waited_for(held)).flat_map(|held| &held.used_by);
+    slots.filter_map(|slot| slot.rsplit_once('.')).map(|(service, _)| service).collect()
+}
