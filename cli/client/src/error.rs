@@ -1,6 +1,6 @@
 //! Errors of client commands, and their exit codes.
 
-use crate::program::with_own_hints;
+use crate::program::{has_server, with_own_hints};
 use hyper::StatusCode;
 use shoal_model::error::chain;
 use shoal_wire::v1::ErrorCode;
@@ -162,7 +162,10 @@ impl CliError {
 
 /// What to do about a daemon that can't be reached. Starting one on this computer helps only if it belongs here.
 fn advice(address: &str) -> &'static str {
-    if address.starts_with("unix://") {
+    if address.starts_with("unix://") && !has_server() {
+        "This program is only the client. Set a server up with `shoal machine init USER@HOST`, choose one from \
+         `shoal context ls` with `shoal context use NAME`, or name one with `--host ssh://USER@HOST`."
+    } else if address.starts_with("unix://") {
         "Is it running? Start it with `shoal daemon`, or specify its socket with `--host unix://PATH`."
     } else {
         "Is it running? Check that the machine is up and can be reached, and run `systemctl status shoal` there."

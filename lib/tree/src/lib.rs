@@ -53,7 +53,10 @@ mod xattr;
 pub use names::{join, normal, path_of};
 pub use pack::{Packer, PathBudget, TreeNode};
 pub use pattern::{Glob, IgnoreRules};
-pub use read::{check_compressed, is_archive, read_archive};
+pub use read::{
+    LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX, check_compressed, is_archive,
+    read_archive,
+};
 pub use tarball::{Entry, Kind, Sink, TarError, TarReader};
 pub use write::{TarWriter, tar_stream};
 

@@ -3,8 +3,7 @@
 //! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
 //! character devices 0/0, opaque directories get overlayfs' mark.
 
-pub use super::read::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
-
+use super::read::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
 use crate::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use crate::tarball::{Entry, Kind, TarError, TarReader};

@@ -16,7 +16,7 @@ use shoal_engine::sandbox::{Resource, Sandbox};
 use shoal_http::{Download, mask_credentials};
 use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_spawn::AbortOnDropHandle;
-use shoal_tree::unpack::LAYER_FILE_BYTES_MAX;
+use shoal_tree::LAYER_FILE_BYTES_MAX;
 use shoal_tree::{Node, Root, check_compressed, is_archive, path_of, remove_tree};
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;

@@ -9,7 +9,7 @@ use crate::manifest::{Document, ParsedConfig, layers_of};
 use crate::verify::Verified;
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::{Algorithm, Digest};
-use shoal_tree::unpack::LAYER_BYTES_MAX;
+use shoal_tree::LAYER_BYTES_MAX;
 use std::fs;
 use std::path::{Path, PathBuf};
 
