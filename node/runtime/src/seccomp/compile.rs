@@ -1,6 +1,6 @@
 //! From an OCI profile to the BPF program that the kernel runs before every system call.
 
-use super::{aarch64, x32, x86, x86_64};
+use super::{aarch64, arm, x32, x86, x86_64};
 use libc::sock_filter;
 use nix::errno::Errno;
 use oci_spec::runtime::{
@@ -23,6 +23,7 @@ const OFFSET_ARGS: u32 = 16;
 const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 const AUDIT_ARCH_I386: u32 = 0x4000_0003;
 const AUDIT_ARCH_AARCH64: u32 = 0xc000_00b7;
+const AUDIT_ARCH_ARM: u32 = 0x4000_0028;
 const X32_BIT: u32 = 0x4000_0000;
 
 const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
@@ -81,10 +82,14 @@ enum Verdict {
 
 /// Compiles `profile` for this machine.
 pub(crate) fn compile(profile: &LinuxSeccomp) -> Result<Program, SeccompError> {
+    compile_for(native_arch(), profile)
+}
+
+/// `native` is x86-64 or 64-bit ARM.
+fn compile_for(native: Arch, profile: &LinuxSeccomp) -> Result<Program, SeccompError> {
     if profile.listener_path().is_some() {
         return Err(SeccompError::Listener);
     }
-    let native = native_arch();
     let mut arches = profile.architectures().clone().unwrap_or_default();
     arches.retain(|arch| *arch != Arch::ScmpArchNative && *arch != native);
     let foreign =
@@ -106,8 +111,15 @@ pub(crate) fn compile(profile: &LinuxSeccomp) -> Result<Program, SeccompError> {
             section(&mut code, AUDIT_ARCH_I386, &intervals(0, &rules, default));
         }
     } else {
-        let rules = numbered(&rules, lookup(aarch64::SYSCALLS));
-        section(&mut code, AUDIT_ARCH_AARCH64, &intervals(0, &rules, default));
+        let bounds = intervals(0, &numbered(&rules, lookup(aarch64::SYSCALLS)), default);
+        section(&mut code, AUDIT_ARCH_AARCH64, &bounds);
+        if arches.contains(&Arch::ScmpArchArm) {
+            // Each of the two ranges ends with numbers that are newer than the profile.
+            let mut bounds = intervals(0, &numbered(&rules, lookup(arm::SYSCALLS)), default);
+            let private = numbered(&rules, lookup(arm::PRIVATE));
+            bounds.extend(intervals(arm::PRIVATE_BASE, &private, default));
+            section(&mut code, AUDIT_ARCH_ARM, &bounds);
+        }
     }
     code.push(statement(RETURN, libc::SECCOMP_RET_KILL_PROCESS));
     if code.len() > INSTRUCTIONS_MAX {

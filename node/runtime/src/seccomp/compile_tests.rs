@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::capabilities;
-use crate::seccomp::default_profile;
+use crate::seccomp::{ARM_ONLY, allow, default_profile};
 use oci_spec::runtime::LinuxSyscall;
 use proptest::prelude::*;
 
@@ -42,8 +42,20 @@ const ALLOW: u32 = libc::SECCOMP_RET_ALLOW;
 
 fn verdict(caps: &[oci_spec::runtime::Capability], name: &str, arg0: u64) -> u32 {
     let program = compile(&default_profile(caps)).unwrap();
-    let number = lookup(x86_64::SYSCALLS)(name).unwrap();
-    run(&program, AUDIT_ARCH_X86_64, number, [arg0, 0, 0, 0, 0, 0])
+    let (arch, table) = match native_arch() {
+        Arch::ScmpArchX86_64 => (AUDIT_ARCH_X86_64, x86_64::SYSCALLS),
+        _ => (AUDIT_ARCH_AARCH64, aarch64::SYSCALLS),
+    };
+    run(&program, arch, lookup(table)(name).unwrap(), [arg0, 0, 0, 0, 0, 0])
+}
+
+/// The default profile of a machine whose own architecture is the first of `arches`, with further allowed calls.
+fn default_program(arches: &[Arch], further: &[&str]) -> Program {
+    let mut profile = default_profile(&capabilities::DEFAULT);
+    let mut rules = profile.syscalls().clone().unwrap();
+    rules.push(allow(further.iter().copied(), None));
+    profile.set_architectures(Some(arches.to_vec())).set_syscalls(Some(rules));
+    compile_for(arches[0], &profile).unwrap()
 }
 
 #[test]
@@ -83,7 +95,8 @@ fn capabilities_open_system_calls() {
 
 #[test]
 fn foreign_numbers_and_architectures() {
-    let program = compile(&default_profile(&capabilities::DEFAULT)).unwrap();
+    let program =
+        default_program(&[Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchX32], &[]);
     let judge = |arch, number| run(&program, arch, number, [0; 6]);
     assert_eq!(judge(AUDIT_ARCH_X86_64, 5000), ENOSYS);
     assert_eq!(judge(AUDIT_ARCH_X86_64, X32_BIT), ALLOW);
@@ -94,8 +107,31 @@ fn foreign_numbers_and_architectures() {
 }
 
 #[test]
+fn arm_runs_programs_of_32_bits_under_the_same_rules() {
+    let program = default_program(&[Arch::ScmpArchAarch64, Arch::ScmpArchArm], ARM_ONLY);
+    let judge = |arch, number, arg0| run(&program, arch, number, [arg0, 0, 0, 0, 0, 0]);
+    for (arch, read, mount, socket) in
+        [(AUDIT_ARCH_AARCH64, 63, 40, 198), (AUDIT_ARCH_ARM, 3, 21, 281)]
+    {
+        assert_eq!(judge(arch, read, 0), ALLOW);
+        assert_eq!(judge(arch, mount, 0), EPERM);
+        assert_eq!(judge(arch, socket, 2), ALLOW);
+        assert_eq!(judge(arch, socket, 40), EPERM);
+        assert_eq!(judge(arch, 5000, 0), ENOSYS);
+    }
+    let (usr26, set_tls) = (0xf_0003, 0xf_0005);
+    assert_eq!(judge(AUDIT_ARCH_ARM, usr26, 0), EPERM);
+    assert_eq!(judge(AUDIT_ARCH_ARM, set_tls, 0), ALLOW);
+    assert_eq!(judge(AUDIT_ARCH_X86_64, 0, 0), libc::SECCOMP_RET_KILL_PROCESS);
+
+    let without = default_program(&[Arch::ScmpArchAarch64], ARM_ONLY);
+    assert_eq!(run(&without, AUDIT_ARCH_ARM, 3, [0; 6]), libc::SECCOMP_RET_KILL_PROCESS);
+}
+
+#[test]
 fn tables_are_sorted() {
-    for table in [x86_64::SYSCALLS, x86::SYSCALLS, aarch64::SYSCALLS, x32::SYSCALLS] {
+    let of_x86 = [x86_64::SYSCALLS, x86::SYSCALLS, x32::SYSCALLS];
+    for table in of_x86.into_iter().chain([aarch64::SYSCALLS, arm::SYSCALLS, arm::PRIVATE]) {
         assert!(table.is_sorted_by(|a, b| a.0 < b.0));
     }
     // The C library's own constants are the witness for a few of ours.
@@ -158,7 +194,7 @@ proptest! {
             .set_default_errno_ret(Some(1))
             .set_architectures(None)
             .set_syscalls(Some(vec![rule]));
-        let program = compile(&profile).unwrap();
+        let program = compile_for(Arch::ScmpArchX86_64, &profile).unwrap();
         let expected = ops.iter().all(|(index, op, value, two)| holds(*op, args[*index], *value, *two));
         let number = lookup(x86_64::SYSCALLS)("read").unwrap();
         let judged = run(&program, AUDIT_ARCH_X86_64, number, args);

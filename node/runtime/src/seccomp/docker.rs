@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 const NATIVE: (&str, &[&str]) = if cfg!(target_arch = "x86_64") {
     ("amd64", &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"])
 } else {
-    ("arm64", &["SCMP_ARCH_AARCH64"])
+    ("arm64", &["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"])
 };
 
 /// Why a text is not a usable profile.
@@ -109,7 +109,9 @@ fn architectures(profile: &Profile) -> Result<Vec<String>, ProfileError> {
     let native = profile.arch_map.iter().find(|family| family.architecture == NATIVE.1[0]);
     let named = native.map_or(&profile.architectures, |family| &family.sub_architectures);
     // Calls of an unnamed architecture kill the process. Those of x32 look native, and would pass a list of denials.
-    let wanted = |arch: &String| arch != "SCMP_ARCH_X86" || named.contains(arch);
+    let wanted = |arch: &String| {
+        !matches!(arch.as_str(), "SCMP_ARCH_X86" | "SCMP_ARCH_ARM") || named.contains(arch)
+    };
     Ok(NATIVE.1.iter().map(ToString::to_string).filter(wanted).collect())
 }
 

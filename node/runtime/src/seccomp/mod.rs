@@ -5,6 +5,7 @@
 
 mod aarch64;
 mod always;
+mod arm;
 mod compile;
 mod docker;
 mod own;
@@ -79,6 +80,17 @@ const BY_CAPABILITY: &[(Capability, &[&str])] = &[
     (Capability::Perfmon, &["perf_event_open"]),
 ];
 
+/// System calls that are always allowed, and that only one family of processors has.
+const X86_ONLY: &[&str] = &["arch_prctl", "modify_ldt"];
+const ARM_ONLY: &[&str] = &[
+    "arm_fadvise64_64",
+    "arm_sync_file_range",
+    "breakpoint",
+    "cacheflush",
+    "set_tls",
+    "sync_file_range2",
+];
+
 /// Execution domains that `personality` may set: Linux, its 16-bit-uid form, either without address randomisation
 /// of 32-bit programs, and the question for the present one.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
@@ -127,12 +139,12 @@ fn architectures() -> Vec<Arch> {
     if cfg!(target_arch = "x86_64") {
         vec![Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchX32]
     } else {
-        vec![Arch::ScmpArchAarch64]
+        vec![Arch::ScmpArchAarch64, Arch::ScmpArchArm]
     }
 }
 
 fn native_only() -> &'static [&'static str] {
-    if cfg!(target_arch = "x86_64") { &["arch_prctl", "modify_ldt"] } else { &[] }
+    if cfg!(target_arch = "x86_64") { X86_ONLY } else { ARM_ONLY }
 }
 
 fn allow<'a>(
