@@ -45,9 +45,13 @@ pub(super) fn are_installed() -> bool {
 ///
 /// Data and metadata share their space. Otherwise a task that fills the volume once leaves none for metadata, and every
 /// write fails even after its files are gone.
+///
+/// Blocks have 4 KiB on every machine. Before version 6.7 the program would take the size of a page of memory. With
+/// pages of 16 KiB, the image could then not take another node's clones, and no kernel with smaller pages would mount it.
 pub(super) fn format(image: &Path) -> io::Result<()> {
     let options = ["--quiet", "--nodiscard", "--mixed", "--metadata", "single", "--data", "single"];
-    let output = command("mkfs.btrfs")?.args(options).arg(image).output()?;
+    let blocks = ["--sectorsize", "4096", "--nodesize", "4096"];
+    let output = command("mkfs.btrfs")?.args(options).args(blocks).arg(image).output()?;
     if output.status.success() {
         return Ok(());
     }
