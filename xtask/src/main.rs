@@ -1,5 +1,6 @@
 //! Every chore of the project behind one command: `cargo xtask …`.
 
+mod arm;
 mod binaries;
 mod build_times;
 mod clients;
@@ -91,6 +92,8 @@ usage: cargo xtask COMMAND
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
   guest reboot [BINARY]
                    only the case that boots a whole Debian, installs the package, and reboots
+  guest arm|arm-16k|mixed [BINARY]
+                   only a case on an emulated ARM machine; BINARY is a ready `shoal` for ARM
 ";
 
 /// Debian packages that tests use as witnesses and peers, each with a program that tells whether it is there.
@@ -230,6 +233,9 @@ fn main() -> ExitCode {
         ["package", binaries @ ..] => package::package(binaries),
         ["guest", reboot::NAME, binary] if Path::new(binary).is_file() => {
             require_root().and_then(|()| reboot::reboot(Path::new(binary)))
+        }
+        ["guest", name, binary] if arm::is_case(name) && Path::new(binary).is_file() => {
+            arm::run_case(name, Path::new(binary))
         }
         ["guest", args @ ..] => guest(args),
         ["ci"] => ci(),
@@ -462,9 +468,23 @@ fn bench_script(name: &str, packages: &[(&str, &str)], args: &[&str]) -> Result<
     run(Command::new(root().join(format!("benches/{name}.sh"))).arg(shoal).args(args))
 }
 
-/// Builds the product and the program that makes the guest, and runs that.
-fn guest(further: &[&str]) -> Result<()> {
+/// Runs the cases that `words` name, or all: those of this machine's architecture first.
+fn guest(words: &[&str]) -> Result<()> {
     require_root()?;
+    if words.is_empty() {
+        native_guest(words)?;
+        return arm::build_and_run(&arm::CASES.map(|(name, _)| name));
+    }
+    let (on_arm, others): (Vec<&str>, Vec<&str>) =
+        words.iter().copied().partition(|word| arm::is_case(word));
+    if !others.is_empty() {
+        native_guest(&others)?;
+    }
+    arm::build_and_run(&on_arm)
+}
+
+/// Builds the product and the program that makes the guest, and runs that.
+fn native_guest(further: &[&str]) -> Result<()> {
     install_packages(GUEST_PACKAGES)?;
     let mut build =
         cargo_for_tests(&["build", "--workspace", "--bin", "shoal", "--example", "guest"]);
@@ -475,7 +495,9 @@ fn guest(further: &[&str]) -> Result<()> {
         run(without_package(&mut Command::new(&guest)).args(&others))?;
     }
     if further.contains(&"--list") {
-        println!("{:<12} {}", reboot::NAME, reboot::ABOUT);
+        for (name, about) in [(reboot::NAME, reboot::ABOUT)].into_iter().chain(arm::CASES) {
+            println!("{name:<12} {about}");
+        }
     } else if further.is_empty() || further.contains(&reboot::NAME) {
         reboot::reboot(&guest.with_file_name("../shoal"))?;
     }
