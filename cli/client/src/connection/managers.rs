@@ -110,7 +110,13 @@ impl Managers {
         let manager = if self.is_quiet() { self.search().await? } else { self.manager().await? };
         let answer = manager.send(request, limit).await;
         self.hear(&manager, !is_trouble(&answer));
-        answer
+        answer.map_err(|error| match error {
+            CliError::Protocol(cause) => CliError::Protocol(format!(
+                "{cause}\nThe connection to {} broke. The change may have been made: look before you repeat it.",
+                manager.host
+            )),
+            other => other,
+        })
     }
 
     /// The manager that requests go to now.

@@ -122,7 +122,8 @@ pub(super) async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     let delete =
         async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).warnings().await;
     cluster.retry(delete).await?.iter().for_each(|text| say("WARNING", text));
-    Ok(())
+    // A dead machine, which this command has not come through, may still be that of the context.
+    lead_context_here(cluster, id).await
 }
 
 /// The leader refuses if data or visitors would be lost with the machine.
@@ -145,15 +146,33 @@ async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
         let text = format!("the machine at {destination} is not the node `{}`", name(manager));
         return Err(CliError::Refused(text));
     }
-    let context = &cluster.client.context;
-    if cluster.ssh.is_some() && context::exists(context) {
-        let stored = Context::load(context)?;
-        let roster = Roster::load(context, &stored.endpoint().host);
-        stored.with_host(&destination.url()).save_as(context)?;
-        roster.moved(&destination.url(), &manager.id).save(context);
-        say(&format!("context {context}"), &format!("now leads to {destination}"));
+    if cluster.ssh.is_some() {
+        lead_context_here(&next, &cluster.node_id).await?;
     }
     *cluster = next;
+    Ok(())
+}
+
+/// If the context's own machine is the node `leaving`, gives it the address of the manager that answers `cluster`. It
+/// keeps its address if another node has taken that over.
+async fn lead_context_here(cluster: &Cluster, leaving: &str) -> Result<()> {
+    let context = &cluster.client.context;
+    let (Some(ssh), Ok(stored)) = (&cluster.ssh, Context::load(context)) else { return Ok(()) };
+    let roster = Roster::load(context, &stored.endpoint().host);
+    if roster.node_id != leaving || cluster.node_id == leaving {
+        return Ok(());
+    }
+    let is_successor = |node: &Node| {
+        node.id != leaving
+            && cluster.destination(node).is_ok_and(|found| found.url() == roster.host)
+    };
+    if cluster.nodes().await?.iter().any(is_successor) {
+        return Ok(());
+    }
+    let url = ssh.destination.url();
+    stored.with_host(&url).save_as(context)?;
+    Roster::load(context, &roster.host).moved(&url, &cluster.node_id).save(context);
+    say(&format!("context {context}"), &format!("now leads to {}", ssh.destination));
     Ok(())
 }
 
