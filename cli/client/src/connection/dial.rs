@@ -37,11 +37,10 @@ pub(crate) struct Endpoint {
 /// An endpoint that was understood. Nothing is opened until it is used.
 ///
 /// Keep it for as long as the machine may be needed: it holds the ssh session that all requests share, and spaces out
-/// the attempts to log in.
+/// the attempts to log in. A login whose request is given up goes on, and serves a later one.
 pub(crate) struct Dialer {
     pub(crate) host: String,
     way: Transport,
-    deadline: Duration,
     pool: Arc<Pool>,
     /// Held by the request that is next in line for a connection.
     turn: Mutex<()>,
@@ -107,8 +106,7 @@ impl Dialer {
     }
 
     fn by(host: String, way: Transport) -> Self {
-        let deadline = if matches!(way, Transport::Ssh { .. }) { LOGIN_MAX } else { CONNECT_MAX };
-        Self { host, way, deadline, pool: Arc::default(), turn: Mutex::default() }
+        Self { host, way, pool: Arc::default(), turn: Mutex::default() }
     }
 
     /// `ssh` asks the user nothing, shows nothing, and refuses a host whose key it does not know.
@@ -117,12 +115,6 @@ impl Dialer {
             relay.remote.login.is_unattended = true;
         }
         self
-    }
-
-    /// Sets how long a request waits for its connection, the login included. A login that takes longer goes on, and
-    /// serves a later request. So does one whose request is dropped.
-    pub(crate) fn with_deadline(self, deadline: Duration) -> Self {
-        Self { deadline, ..self }
     }
 
     /// Whether the daemon is on this machine.
@@ -221,10 +213,9 @@ impl Dialer {
     }
 
     async fn connect_in(&self, slot: Option<Slot>) -> Result<Box<dyn Stream>> {
-        let late = |_| {
-            Err(io::Error::other(format!("no answer within {} s", self.deadline.as_secs_f32())))
-        };
-        let opened = tokio::time::timeout(self.deadline, self.open(slot)).await;
+        let deadline = if self.relay().is_some() { LOGIN_MAX } else { CONNECT_MAX };
+        let late = |_| Err(io::Error::other(format!("no answer within {} s", deadline.as_secs())));
+        let opened = tokio::time::timeout(deadline, self.open(slot)).await;
         opened.unwrap_or_else(late).map_err(|err| match (&self.way, err.kind()) {
             (Transport::Unix(_), io::ErrorKind::PermissionDenied) => {
                 CliError::Denied { socket: self.host.clone() }

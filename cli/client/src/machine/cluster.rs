@@ -2,11 +2,11 @@
 
 use super::progress::{LOOK_MAX, failure, say};
 use super::remote::{LOCKED, Machine};
-use super::ssh::Ssh;
 use crate::args::GlobalFlags;
 use crate::client::Client;
 use crate::commands::departure::{self, unless_too_old};
 use crate::commands::node::change;
+use crate::connection::dial::{Dialer, Endpoint};
 use crate::destination::{Destination, SSH_LABEL};
 use crate::error::{CliError, Result};
 use crate::membership::membership;
@@ -18,15 +18,14 @@ use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::v1::ingress::{INGRESS, IngressStanding};
 use std::sync::Arc;
 
-const RELAY: &str = "shoal system dial-stdio";
 const NAME_CHARS_MAX: usize = 64;
 
 pub(super) struct Cluster {
     pub(super) client: Client,
     /// The node that answers `client`.
     pub(super) node_id: String,
-    /// Carries the requests, if the context goes through ssh.
-    pub(super) ssh: Option<Ssh>,
+    /// The machine of that node, if the context goes through ssh.
+    pub(super) ssh: Option<Destination>,
 }
 
 /// What is at the address of a node.
@@ -46,23 +45,24 @@ impl Cluster {
         let destination =
             client.dialer.host.strip_prefix("ssh://").and_then(|rest| rest.parse().ok());
         match destination {
-            Some(destination) => Self::through(&client, &destination).await,
+            Some(destination) => Self::over_ssh(client, &destination).await,
             None => Self::at(client, None).await,
         }
     }
 
     /// Talks to the manager at `destination`, with the other settings of `client`.
     pub(super) async fn through(client: &Client, destination: &Destination) -> Result<Self> {
-        let opened = async {
-            let ssh = Ssh::connect(destination).await?;
-            let mut client = client.clone();
-            client.dialer = Arc::new(ssh.dialer(RELAY));
-            Self::at(client, Some(ssh)).await
-        };
-        opened.await.map_err(|error| failure(&destination.host, &error))
+        let mut client = client.clone();
+        client.dialer = Arc::new(Dialer::new(&Endpoint { host: destination.url(), tls: None })?);
+        Self::over_ssh(client, destination).await
     }
 
-    pub(super) async fn at(client: Client, ssh: Option<Ssh>) -> Result<Self> {
+    async fn over_ssh(client: Client, destination: &Destination) -> Result<Self> {
+        let opened = Self::at(client, Some(destination.clone())).await;
+        opened.map_err(|error| failure(&destination.host, &error))
+    }
+
+    pub(super) async fn at(client: Client, ssh: Option<Destination>) -> Result<Self> {
         let info = membership(&client).await?;
         if info.local_node_state == LOCKED {
             let text =
@@ -77,15 +77,6 @@ impl Cluster {
             )));
         }
         Ok(Self { client, node_id: info.node_id, ssh })
-    }
-
-    /// Logs in again after the manager's machine has rebooted. Otherwise each request would log in by itself.
-    pub(super) async fn reconnect(&mut self) -> Result<()> {
-        if let Some(ssh) = &mut self.ssh {
-            *ssh = Ssh::connect(&ssh.destination).await?;
-            self.client.dialer = Arc::new(ssh.dialer(RELAY));
-        }
-        Ok(())
     }
 
     /// [Retries](wait::retry) a request. Each attempt has a deadline, because an ssh connection may hang for ever.
@@ -162,7 +153,7 @@ impl Cluster {
 
     /// A node that has joined by hand is tried at its address, as the user of the context.
     pub(super) fn destination(&self, node: &Node) -> Result<Destination> {
-        let user = self.ssh.as_ref().and_then(|ssh| ssh.destination.user.as_deref());
+        let user = self.ssh.as_ref().and_then(|ssh| ssh.user.as_deref());
         Destination::of_node(node, user).map_err(|err| {
             CliError::Refused(format!("its ssh address is invalid: {err}\n{}", how_to_label(node)))
         })

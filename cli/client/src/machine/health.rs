@@ -12,7 +12,7 @@ use shoal_wire::v1::progress::PROGRESS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// sshd allows ten sessions in one connection.
+/// Towards a daemon of 0.1.0, each is an ssh session, and those are few.
 const REQUESTS_AT_ONCE_MAX: usize = 6;
 
 /// What was wrong with the cluster before the work began. Only other or larger problems stop the work.

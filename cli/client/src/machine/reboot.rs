@@ -21,7 +21,7 @@ const BOOT_MAX: Duration = Duration::from_secs(900);
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
 
 pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()> {
-    let mut cluster = Cluster::open(flags).await?;
+    let cluster = Cluster::open(flags).await?;
     if args.plan {
         return plan(&cluster, &args.nodes).await;
     }
@@ -39,7 +39,7 @@ pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()>
     }
     let baseline = Baseline::of(&cluster).await?;
     for (done, (node, machine)) in turns.iter().enumerate() {
-        if let Err(error) = reboot_one(&mut cluster, &baseline, (node, machine), args.force).await {
+        if let Err(error) = reboot_one(&cluster, &baseline, (node, machine), args.force).await {
             let rest: Vec<_> = turns.iter().skip(done + 1).map(|(node, _)| name(node)).collect();
             let error = failure(&machine.name, &error);
             return Err(if rest.is_empty() {
@@ -87,7 +87,7 @@ async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()>
 }
 
 async fn reboot_one(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     baseline: &Baseline,
     (node, machine): (&Node, &Machine),
     force: bool,
@@ -115,9 +115,6 @@ async fn reboot_one(
     })
     .await?;
     booted.resume(key.as_ref()).await?;
-    if cluster.node_id == node.id {
-        cluster.reconnect().await?;
-    }
     booted.say("waiting for the node and the services");
     baseline.wait(cluster, &node.id, RECOVERY_MAX).await?;
     if had_failed { Ok(()) } else { cluster.await_return(node).await }

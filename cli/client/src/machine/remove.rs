@@ -169,10 +169,10 @@ async fn lead_context_here(cluster: &Cluster, leaving: &str) -> Result<()> {
     if cluster.nodes().await?.iter().any(is_successor) {
         return Ok(());
     }
-    let url = ssh.destination.url();
+    let url = ssh.url();
     stored.with_host(&url).save_as(context)?;
     Roster::load(context, &roster.host).moved(&url, &cluster.node_id).save(context);
-    say(&format!("context {context}"), &format!("now leads to {}", ssh.destination));
+    say(&format!("context {context}"), &format!("now leads to {ssh}"));
     Ok(())
 }
 
