@@ -117,7 +117,7 @@ pub(super) async fn add_one(
         let hint = format!("`shoal node promote {}` makes it a manager", node.id);
         return Err(CliError::Refused(format!("it is already a worker: {hint}")));
     }
-    if args.role == Role::Manager {
+    if role == Role::Manager {
         // The context may be moved here later.
         docker::provide(machine).await;
     }
