@@ -3,7 +3,7 @@
 . "${0%/*}/../../it/scenes/prelude.sh"
 . "${0%/*}/steps.sh"
 export SHOAL_PLAYGROUND=/var/tmp/playground
-export SHOAL_HOST=unix://$SHOAL_PLAYGROUND/manager1/run/shoal.sock
+export SHOAL_HOST=unix://$SHOAL_PLAYGROUND/hosts/manager1/run/shoal.sock
 
 the_kernel_is_the_wanted_one() {
     uname -a

@@ -2,7 +2,7 @@
 # A cluster of two architectures: its manager is a host of the playground on this machine, and its worker is the guest.
 . "$here/steps.sh"
 export SHOAL_PLAYGROUND=$work/playground
-export SHOAL_HOST=unix://$SHOAL_PLAYGROUND/manager1/run/shoal.sock
+export SHOAL_HOST=unix://$SHOAL_PLAYGROUND/hosts/manager1/run/shoal.sock
 # The two share a clock, so the guest is as slow as it seems.
 # shellcheck disable=SC2034 # `soon` reads it.
 soon_seconds=240
@@ -17,9 +17,9 @@ switch_on() {
     shoal playground up --managers 1 --workers 0 >/dev/null
     "${in_switch[@]}" ip tuntap add guest mode tap
     "${in_switch[@]}" ip link set guest master br0 up
-    mkdir "$SHOAL_PLAYGROUND/arm"
+    mkdir "$SHOAL_PLAYGROUND/hosts/arm"
     "${in_switch[@]}" "${qemu[@]}" -netdev tap,id=wire,ifname=guest,script=no,downscript=no \
-        -device virtio-net-device,netdev=wire </dev/null &>"$SHOAL_PLAYGROUND/arm/daemon.log" &
+        -device virtio-net-device,netdev=wire </dev/null &>"$SHOAL_PLAYGROUND/hosts/arm/daemon.log" &
     guest=$!
 }
 
@@ -79,6 +79,16 @@ an_image_for_one_architecture_stays_there() {
     shoal svc rm single
 }
 
+each_platform_is_built_on_a_node_of_its_kind() {
+    mkdir context
+    printf 'FROM both\nRUN uname -m >/www/built\n' >context/Dockerfile
+    shoal node update --label-add shoal.builder=true arm
+    shoal build --platform linux/amd64,linux/arm64 --tag built context
+    shoal svc create -d --name everywhere --init --mode global --publish mode=host,published=8080,target=80 built httpd -f -h /www
+    soon prints x86_64 visit manager1 http://10.99.0.1:8080/built
+    soon prints aarch64 visit manager1 http://10.99.0.200:8080/built
+}
+
 # `btrfs send` describes a file that shares blocks with another one as clones, here at multiples of 4 KiB.
 a_volume_goes_to_the_machine_with_larger_pages() {
     local files sum
@@ -113,6 +123,6 @@ switch_on
 steps the_guest_joins the_manager_loads_an_image_for_both
 end_if_any_failed
 steps each_node_gets_its_own_platform_and_reaches_the_other an_image_for_one_architecture_stays_there \
-    a_volume_goes_to_the_machine_with_larger_pages
+    each_platform_is_built_on_a_node_of_its_kind a_volume_goes_to_the_machine_with_larger_pages
 end_if_any_failed
 echo "guest: every step passed (at $SECONDS s)"

@@ -21,13 +21,13 @@ steps() {
 # Ends the script, and shows what the daemons said last.
 end_if_any_failed() {
     [ ${#failed[@]} != 0 ] || return 0
-    tail -n 30 "$SHOAL_PLAYGROUND"/*/daemon.log || true
+    tail -n 30 "$SHOAL_PLAYGROUND"/hosts/*/daemon.log || true
     echo "guest: FAILED: ${failed[*]}"
     exit 1
 }
 
 # `on HOST ARGUMENT…` uses the daemon of a host of the playground.
-on() { shoal --host "unix://$SHOAL_PLAYGROUND/$1/run/shoal.sock" "${@:2}"; }
+on() { shoal --host "unix://$SHOAL_PLAYGROUND/hosts/$1/run/shoal.sock" "${@:2}"; }
 
 # `visit HOST ARGUMENT…` runs curl on a host of the playground.
 visit() { shoal playground exec "$1" -- curl -fsS -m 20 "${@:2}"; }
