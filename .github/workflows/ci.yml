@@ -24,7 +24,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - run: cargo clippy --locked --package shoal-portable -- -D warnings
+      - run: cargo clippy --locked --package shoal-portable --package shoal-xtask -- -D warnings
       - run: cargo test --locked --lib --package shoal-client --package shoal-tree --package shoal-atomic-file
       - name: The client starts, and reads a Compose file
         run: |

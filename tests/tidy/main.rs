@@ -331,6 +331,8 @@ fn public_types_and_functions_are_documented() {
     const KINDS: [&str; 8] = ["fn", "async", "const", "static", "struct", "enum", "trait", "type"];
     let mut files = Vec::new();
     source_files(&root(), &mut files);
+    // There a doc comment would replace the description of a command in the help.
+    files.retain(|path| !path.starts_with(root().join("cli/client/src/args")));
     let mut bare = Vec::new();
     for path in files {
         let mut documented = false;

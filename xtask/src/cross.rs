@@ -14,7 +14,10 @@ pub(crate) fn cross(triples: &[&str]) -> Result<()> {
         };
         let toolchain = Toolchain::install(target)?;
         // `check` sees only the code for this machine.
-        run(toolchain.cargo("clippy")?.args(["--package", package, "--", "-D", "warnings"]))?;
+        let mut lint = toolchain.cargo("clippy")?;
+        // A Mac installs the client with xtask.
+        lint.args(["--package", package, "--package", "shoal-xtask"]);
+        run(lint.args(["--", "-D", "warnings"]))?;
         println!("{}", toolchain.build(package, name, "dev")?.display());
     }
     Ok(())

@@ -64,11 +64,13 @@ pub enum CliError {
 }
 
 impl CliError {
+    /// For `map_err`. `action` completes "failed to".
     pub fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let action = action.into();
         move |err| Self::Io { action, err }
     }
 
+    /// Like [`Self::io`], for what was done to a file.
     pub fn file(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         move |err| Self::Io { action: format!("{verb} `{}`", path.display()), err }
     }
@@ -82,6 +84,7 @@ impl CliError {
         }
     }
 
+    /// [`Self::Refused`] with a fixed text.
     pub fn refused(text: &str) -> Self {
         Self::Refused(text.to_owned())
     }
@@ -194,6 +197,7 @@ pub fn usage(error: &clap::Error) -> ExitCode {
     }
 }
 
+/// The outcome of a command, or of a step of one.
 pub type Result<T> = std::result::Result<T, CliError>;
 
 impl From<shoal_compose::Error> for CliError {

@@ -98,22 +98,27 @@ impl Report {
 }
 
 impl Check {
+    /// Nothing is to be done.
     pub fn ok(self, message: impl Into<String>) -> Finding {
         self.finding(Status::Ok, message)
     }
 
+    /// The check could not look.
     pub fn skipped(self, reason: impl Into<String>) -> Finding {
         self.finding(Status::Skipped, reason)
     }
 
+    /// Something is limited or at risk.
     pub fn warning(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { fix: Some(fix.into()), ..self.finding(Status::Warning, message) }
     }
 
+    /// Something does not work.
     pub fn error(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { fix: Some(fix.into()), ..self.finding(Status::Error, message) }
     }
 
+    /// A finding without a fix.
     pub fn finding(self, status: Status, message: impl Into<String>) -> Finding {
         Finding { check: self, status, message: message.into(), fix: None }
     }
