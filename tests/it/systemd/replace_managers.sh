@@ -39,6 +39,7 @@ eventually prints "$written" word db 2
 on 4 nft delete table inet provider
 says 'm1 is replaced by m4 at root@m4, a manager' shoal machine replace --node-is-off m1 root@m4
 prints 'm2 m3 m4' managers
+says '^ssh://(root@m2|admin@m3)$' shoal context inspect --format '{{.Endpoints.docker.Host}}'
 prints 'map[data:yes shoal.ssh:root@m4]' shoal node inspect --format '{{.Spec.Labels}}' m4
 
 refuses 'this machine is still the node' shoal machine replace m2 admin@m2
