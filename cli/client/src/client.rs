@@ -156,13 +156,15 @@ impl Client {
         self.choice().is_some_and(|managers| managers.has_others())
     }
 
-    /// Runs a command, and meanwhile notices within seconds if its manager falls silent.
+    /// Runs a command, and meanwhile notices within seconds if its manager or its machine falls silent.
     pub(crate) async fn attending<T>(&self, command: impl Future<Output = T>) -> T {
         let attend = async {
-            match self.choice() {
-                Some(managers) => managers.attend().await,
-                None => std::future::pending().await,
+            match (&self.managers, self.target) {
+                (Some(managers), Target::Cluster) => return managers.attend().await,
+                (Some(managers), Target::Machine) => managers.mind_home(&self.has_had_answer).await,
+                (Some(_), Target::Manager) | (None, _) => {}
             }
+            std::future::pending().await
         };
         tokio::select! {
             biased;

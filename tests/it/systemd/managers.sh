@@ -41,7 +41,8 @@ echo "Another manager has answered after $(((${EPOCHREALTIME/./} - start) / 1000
 # ssh gives up only after 15 s. The tests of the client's `race` hold the promise of 3 s, on a paused clock.
 [ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || fail 'the silent machine was waited for'
 echo x | shoal secret create after -
-refuses 'about one machine, so no other was asked' shoal system prune --force
+refuses 'about one machine, so no other is asked' shoal system prune --force
+grep -q 'still waiting for ssh://root@m1' <<<"$output"
 
 # The streams have gone on, without a gap and without a repetition.
 eventually ticks_beyond "$(on 2 shoal service logs --raw --tail 1 ticker | cut -d' ' -f2)"

@@ -6,9 +6,9 @@
 
 use super::dial::{Dialer, Endpoint};
 use super::pool::Body;
-use super::probe::{News, probe};
+use super::probe::{News, ping, probe};
 use super::race::{Race, race};
-use super::roster::{self, Roster};
+use super::roster::{self, Entry, Roster};
 use crate::error::{CliError, Result};
 use futures_util::future::{BoxFuture, Shared, WeakShared, maybe_done};
 use futures_util::stream::{self, BoxStream};
@@ -25,6 +25,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ const QUIET_MAX: Duration = Duration::from_millis(1_500);
 /// How often a command that runs long renews the list of managers, at least.
 const REFRESH_PERIOD: Duration = Duration::from_secs(30);
 const REFRESH_MAX: Duration = Duration::from_secs(3);
+/// A command about one machine warns of its silence after twice this time.
+const PATIENCE: Duration = Duration::from_millis(2_500);
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
 type Finding = BoxFuture<'static, std::result::Result<Arc<Dialer>, Unanswered>>;
@@ -155,21 +158,37 @@ impl Managers {
         self.revise(|roster| roster.note_nodes(nodes));
     }
 
-    /// Adds to the error of a command about the context's own machine why no other was tried, and how to name one.
+    /// For a command about the context's own machine: why no other is tried, and how to name one.
+    pub(crate) fn way_out(&self) -> Option<String> {
+        let other = self.state.lock().roster.others().next().cloned();
+        let Entry { name, host, .. } = other?;
+        Some(format!(
+            "This is about one machine, so no other is asked. `--host {host}` asks `{name}`, and \
+             `shoal context update {} --docker host={host}` moves the context there.",
+            self.context
+        ))
+    }
+
+    /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was not reached.
     pub(crate) fn explain(&self, mut error: CliError) -> CliError {
-        let state = self.state.lock();
-        if let (CliError::Connect { cause, .. }, Some(other)) =
-            (&mut error, state.roster.others().next())
-        {
-            let host = &other.host;
-            let context = &self.context;
-            cause.push_str(&format!(
-                "\nThis is about one machine, so no other was asked. `--host {host}` asks `{}`, and \
-                 `shoal context update {context} --docker host={host}` moves the context there.",
-                other.name
-            ));
+        if let (CliError::Connect { cause, .. }, Some(way_out)) = (&mut error, self.way_out()) {
+            cause.push('\n');
+            cause.push_str(&way_out);
         }
         error
+    }
+
+    /// Warns if the context's own machine is silent, because `ssh` takes up to half a minute to give up on it.
+    /// `has_answered` tells whether a request of the command has had its answer.
+    pub(crate) async fn mind_home(&self, has_answered: &AtomicBool) {
+        let Some(way_out) = self.way_out() else { return };
+        tokio::time::sleep(PATIENCE).await;
+        // The request may be one that takes long, such as `stop`.
+        if !has_answered.load(Ordering::Relaxed)
+            && tokio::time::timeout(PATIENCE, ping(&self.home)).await.is_err()
+        {
+            eprintln!("WARNING: still waiting for {}. {way_out}", self.home.host);
+        }
     }
 
     async fn read(

@@ -69,11 +69,16 @@ pub(super) async fn probe(
         Standing::NoManager(_) if is_alone => Verdict::Fallback(None),
         Standing::NoManager(reason) => Verdict::Failed(CliError::Refused(reason)),
         Standing::Stranger => Verdict::Failed(CliError::Refused(format!(
-            "the daemon at {host} is a manager of another cluster than the one that the context has led \
-             to so far. If you mean that cluster, run `shoal context update {context} --docker host={host}`",
+            "the daemon at {host} is a manager of another cluster than this context's. If you mean that \
+             cluster, run `shoal context update {context} --docker host={host}`",
             host = dialer.host
         ))),
     }
+}
+
+/// Ends when the daemon has answered, or is known not to.
+pub(super) async fn ping(dialer: &Dialer) {
+    drop(get::<()>(dialer, "/_ping").await);
 }
 
 /// `None` if the daemon answers with an error, or with something else than was asked for.

@@ -38,7 +38,7 @@ pub(crate) async fn run(
     } else {
         let client = Client::new(flags)?;
         match client.dialer.remote_shoal("doctor --format json") {
-            Some(ssh) => through_ssh(ssh, &client.dialer.host).await?,
+            Some(ssh) => through_ssh(ssh, &client).await?,
             None => Report { findings: everything(&client, examine).await },
         }
     };
@@ -51,12 +51,15 @@ pub(crate) async fn run(
 }
 
 /// The machine to check is the daemon's, so `doctor` runs there.
-async fn through_ssh(mut ssh: tokio::process::Command, host: &str) -> Result<Report> {
+async fn through_ssh(mut ssh: tokio::process::Command, client: &Client) -> Result<Report> {
     let output = ssh.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let output = output.map_err(CliError::io("run `ssh`"))?.wait_with_output().await;
     let output = output.map_err(CliError::io("run `ssh`"))?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
-        CliError::Refused(format!("`shoal doctor` at {host} gave no report: {}", output.status))
+        let host = &client.dialer.host;
+        let failure = format!("`shoal doctor` at {host} gave no report: {}", output.status);
+        let way_out = client.managers.as_ref().and_then(|managers| managers.way_out());
+        CliError::Refused(Vec::from_iter([failure].into_iter().chain(way_out)).join("\n"))
     })
 }
 
