@@ -8,7 +8,7 @@ relay=$(realpath "${0%/*}/../delay.py")
 # `far ARGUMENT…` runs the client through the relay, and sets `trips` and `sent`.
 far() {
     timeout 90 python3 "$relay" 100 "${DOCKER_HOST#unix://}" figures -- \
-        sh -c 'exec "$0" --host "tcp://127.0.0.1:$RELAY_PORT" "$@"' "$SHOAL" "$@" >said 2>&1 8>&- 9<&- || { cat said >&2; false; }
+        sh -c 'exec "$0" --host "tcp://127.0.0.1:$RELAY_PORT" "$@"' "$SHOAL" "$@" >said 2>&1 8>&- 9<&- || { cat said >&2; return 1; }
     read -r trips _ sent _ <figures
     echo "$trips round trips, $sent bytes sent: $*" >&2
 }
