@@ -25,9 +25,11 @@ fn a_command_of_a_server_says_where_it_belongs() {
 
 #[test]
 fn without_a_server_the_client_alone_says_how_to_get_one() {
-    let output = alone("--host unix:///nowhere ps");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("shoal machine init") && !said.contains("`shoal daemon`"), "{said}");
+    for command in ["ps", "doctor"] {
+        let output = alone(&format!("--host unix:///nowhere {command}"));
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(said.contains("shoal machine init") && !said.contains("`shoal daemon`"), "{said}");
+    }
 }
 
 /// Runs a script whose `shoal` is the client alone. It finds nothing in `/proc`, as on a Mac.

@@ -164,7 +164,7 @@ impl CliError {
 }
 
 /// What to do about a daemon that can't be reached. Starting one on this computer helps only if it belongs here.
-fn advice(address: &str) -> &'static str {
+pub(crate) fn advice(address: &str) -> &'static str {
     if address.starts_with("unix://") && !has_server() {
         "This program is only the client. Set a server up with `shoal machine init USER@HOST`, choose one from \
          `shoal context ls` with `shoal context use NAME`, or name one with `--host ssh://USER@HOST`."

@@ -3,7 +3,7 @@
 use super::report::{Check, Examination, Finding, Status};
 use super::{cluster, paths};
 use crate::client::Client;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, advice};
 use crate::volume_programs::Needs;
 use shoal_model::Timestamp;
 use shoal_wire::docker::node::Node;
@@ -39,6 +39,10 @@ pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding
             if socket.ends_with(crate::connection::SHOAL_SOCKET) =>
         {
             Check::Daemon.skipped("Shoal has not run here yet; `shoal install` sets it up")
+        }
+        // The client alone has no daemon beside it that could be restarted.
+        (CliError::Connect { socket, .. }, None) if socket.starts_with("unix://") => {
+            Check::Daemon.error(text(error), advice(socket))
         }
         (CliError::Denied { .. }, _) => {
             Check::Daemon.skipped("only root and the group of its socket may ask the daemon")
