@@ -27,7 +27,7 @@ import_busybox 1
 } >"$LAB/compose.yaml"
 shoal stack deploy --resolve-image never -c "$LAB/compose.yaml" shop
 for _ in $(seq 8); do shoal node ls >/dev/null; done
-shoal run -d --init --name quiet busybox sleep 999
+shoal run -d --init --name quiet busybox sh -c 'echo started; exec sleep 999'
 head -c 20000000 /dev/urandom >"$LAB/data"
 prints 1 logins
 
@@ -39,8 +39,8 @@ for host in ssh://root@m1 ssh://old@m1; do
     eventually is_quiet
 
     # A client that is killed leaves nothing behind, although no byte travels that could fail.
-    desk sh -c 'echo $$ >"$0"; exec "$@"' "$LAB/client" "$SHOAL" -H $host logs -f quiet &
-    eventually prints 1 relays
+    desk sh -c 'echo $$ >"$0"; exec "$@"' "$LAB/client" "$SHOAL" -H $host logs -f quiet >"$LAB/${host##*/}.log" &
+    eventually grep started "$LAB/${host##*/}.log"
     kill -KILL "$(cat "$LAB/client")"
     wait $! || true
     eventually is_quiet
@@ -63,9 +63,9 @@ wait $! || true
 grep interrupted "$LAB/run.log"
 
 # A line that falls silent ends its streams with an error, and its login.
-shoal logs -f quiet 2>"$LAB/logs.log" &
+shoal logs -f quiet &>"$LAB/logs.log" &
 following=$!
-eventually prints 1 relays
+eventually grep started "$LAB/logs.log"
 desk ip link set p1 nomaster
 fails wait $following
 grep 'connection was lost' "$LAB/logs.log"
