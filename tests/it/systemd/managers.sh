@@ -6,6 +6,10 @@ filter() { on 1 nft -f - <<<"table inet cut; delete table inet cut; table inet c
 last_tick() { sed -n '$s/^tick //p' "$LAB/ticks"; }
 ticks_beyond() { [ "$(last_tick)" -gt "$1" ]; }
 has_ended() { [ ! -d "/proc/$1" ]; }
+page() {
+    desk curl --silent --show-error --max-time 12 --header 'Origin: http://127.0.0.1:8099' \
+        --header "Authorization: Bearer ${token:-}" "http://127.0.0.1:8099$1" "${@:2}"
+}
 up 1 2 3
 make_stack 1
 
@@ -25,6 +29,9 @@ on 2 shoal service create --quiet --name ticker --constraint node.hostname==m2 b
     sh -c 'i=0; while sleep 0.2; do i=$((i + 1)); echo tick $i; done'
 shoal service logs --follow --raw ticker >"$LAB/ticks" &
 shoal events --filter type=secret >"$LAB/events" &
+shoal ui --no-open --port 8099 >"$LAB/link" &
+eventually test -s "$LAB/link"
+token=$(page /ui/login --data "{\"Code\": \"$(sed 's/.*[=#]//' "$LAB/link")\"}" | cut -d'"' -f4)
 eventually ticks_beyond 0
 echo x | shoal secret create before -
 eventually grep -q name=before "$LAB/events"
@@ -40,6 +47,7 @@ says 'using the manager .m[23]. .* instead of .m1.' shoal node ls
 echo "Another manager has answered after $(((${EPOCHREALTIME/./} - start) / 1000)) ms"
 # ssh gives up only after 15 s. The tests of the client's `race` hold the promise of 3 s, on a paused clock.
 [ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || fail 'the silent machine was waited for'
+says '"Name":"ticker"' page /api/v1.51/services
 echo x | shoal secret create after -
 refuses 'about one machine, so no other is asked' shoal system prune --force
 grep -q 'still waiting for ssh://root@m1' <<<"$output"

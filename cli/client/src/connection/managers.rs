@@ -37,6 +37,7 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(30);
 const REFRESH_MAX: Duration = Duration::from_secs(3);
 /// A command about one machine warns of its silence after twice this time.
 const PATIENCE: Duration = Duration::from_millis(2_500);
+const REASON_LINES_MAX: usize = 2;
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
 type Finding = BoxFuture<'static, std::result::Result<Arc<Dialer>, Unanswered>>;
@@ -309,11 +310,11 @@ impl Managers {
             let why =
                 failures.get(&0).map_or_else(|| "it does not answer in time".to_owned(), reason);
             let first = roster.name_of(&candidates[0].host);
-            let why = why.lines().last().unwrap_or_default();
-            eprintln!(
-                "WARNING: using the manager {} instead of {first}: {why}",
-                roster.name_of(&manager.host)
-            );
+            // What `ssh` says of a changed host key is long, and ends with its verdict.
+            let lines = Vec::from_iter(why.lines());
+            let why = lines[lines.len().saturating_sub(REASON_LINES_MAX)..].join("\n");
+            let second = roster.name_of(&manager.host);
+            eprintln!("WARNING: using the manager {second} instead of {first}: {why}");
         }
         if let Some(News { info, managers }) = news {
             self.revise(|roster| {
