@@ -15,7 +15,7 @@ make_narrow() {
     host narrow "$1"
     soon is "$narrow ready" docker node inspect -f '{{.Description.Platform.Architecture}} {{.Status.State}}' "$1"
 }
-serve() { shoal svc create --stop-signal KILL --name "$@"; }
+serve() { shoal svc create --{update,rollback}-{monitor=100ms,parallelism=0} --stop-signal KILL --name "$@"; }
 platforms() { docker service inspect -f '{{range .Spec.TaskTemplate.Placement.Platforms}}{{.Architecture}} {{end}}' "$1"; }
 image_of() { docker service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Image}}' "$1"; }
 # `runs SERVICE NODE TEXT`: the service's task on that node has the image that was built so.
@@ -36,7 +36,7 @@ END
 cat >app/compose.yaml <<'END'
 name: shop
 services:
-  web: {build: ., stop_signal: SIGKILL, deploy: {mode: global}}
+  web: {build: ., stop_signal: SIGKILL, deploy: {mode: global, update_config: {parallelism: 0, monitor: 100ms}}}
 END
 
 builds() {
@@ -82,7 +82,9 @@ placement() {
     serve again --mode global again
     runs again manager1 "$for_wide"
     runs again worker1 "$for_narrow"
-    is "$for_narrow" shoal svc run --node worker1 again /busybox cat /built
+    is "$for_narrow" shoal svc run again.worker1 /busybox cat /built
+    docker service create -d --replicas 0 --name by-docker again
+    is "$narrow $wide" platforms by-docker
     shoal image push --cluster again
     is "$for_narrow" on worker2 shoal run --rm again /busybox cat /built
 
@@ -92,18 +94,19 @@ placement() {
     soon is 1/1 replicas again
     shoal svc rollback again
     runs again worker1 "$for_narrow"
-    serve job --mode replicated-job --replicas 3 "$(image_of narrow)" /busybox grep -q "$narrow_machine" /built
+    shoal svc create --name job --mode replicated-job --replicas 3 "$(image_of narrow)" /busybox grep -q "$narrow_machine" /built
     is "$narrow" platforms job
     lacks manager1 shoal svc ps --format '{{.Node}}' job
-    refused platform shoal svc run --node manager1 narrow /busybox true
+    is "$for_narrow hello" shoal svc run narrow /busybox cat /built
     has 'so no node can run it' serve stuck -d --constraint node.role==manager narrow
     soon has "the image is for linux/$narrow" shoal svc explain stuck
     has 'are not known' serve bare -d --replicas 0 --no-resolve-image wide
 
     # Data does not move to a node that can't run its service.
     serve db --mount src=data,dst=/data wide
-    refused 'another platform' shoal volume move data --to worker1
-    has 'which has its data' shoal svc update --plan --image narrow db
+    refused 'another platform' shoal volume move data worker1
+    refused "the image is for linux/$narrow" shoal svc update --plan --image narrow db
+    has 'which has its data' shoal svc update -d --image narrow db
 }
 
 survival() {
@@ -119,7 +122,8 @@ survival() {
     runs shop_web worker1 "$for_narrow"
 
     # The new leader has only its own platform, and gathers the other for a backup.
-    RESTIC_PASSWORD=for-the-cluster lacks WARNING shoal swarm backup --to "$PWD/cluster"
+    echo RESTIC_PASSWORD=for-the-cluster | shoal secret create cluster-backup -
+    lacks WARNING shoal swarm backup --to "$PWD/cluster"
     on "$(leader)" shoal save -o whole.tar "$image"
     has "${image##*:}" tar -xOf whole.tar index.json
 }
