@@ -183,16 +183,21 @@ fn root_only_managers_reach_in_and_only_into_the_task() {
             eventually("a manager gets in", async || open(&manager, port(&own)).await).await;
         assert!(open(&worker, Target::Api).await.unwrap_err().contains("role does not allow"));
         assert!(open(&manager, port(other)).await.unwrap_err().contains("does not belong"));
-        for (request, status) in [
-            (format!("GET /v1.51/containers/{own}/archive?path=/etc"), "200"),
-            (format!("GET /containers/{other}/archive?path=/etc"), "403"),
-            (format!("POST /containers/{other}/exec"), "403"),
-            (format!("POST /containers/{own}/kill"), "403"),
-            (format!("GET /containers/{own}/../{other}/archive?path=/etc"), "403"),
-            ("POST /containers/create".to_owned(), "403"),
-            ("GET /shoal/v1/tokens".to_owned(), "403"),
+        for (target, request, status) in [
+            (Target::Api, format!("GET /v1.51/containers/{own}/archive?path=/etc"), "200"),
+            (Target::Api, format!("GET /containers/{other}/archive?path=/etc"), "403"),
+            (Target::Api, format!("POST /containers/{other}/exec"), "403"),
+            (Target::Api, format!("POST /containers/{own}/kill"), "403"),
+            (Target::Api, format!("GET /containers/{own}/../{other}/archive?path=/etc"), "403"),
+            (Target::Api, "POST /containers/create".to_owned(), "403"),
+            (Target::Api, "GET /shoal/v1/tokens".to_owned(), "403"),
+            (Target::Api, "POST /build".to_owned(), "403"),
+            (Target::Builder, "GET /images/busybox/json".to_owned(), "200"),
+            (Target::Builder, "DELETE /images/busybox/json".to_owned(), "403"),
+            (Target::Builder, format!("POST /containers/{own}/exec"), "403"),
+            (Target::Builder, "POST /containers/create".to_owned(), "403"),
         ] {
-            let mut api = open(&manager, Target::Api).await.unwrap();
+            let mut api = open(&manager, target).await.unwrap();
             api.write_all(format!("{request} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
             let line = BufReader::new(api).lines().next_line().await.unwrap().unwrap();
             assert_eq!(line.split(' ').nth(1), Some(status), "{request}");

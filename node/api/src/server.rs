@@ -322,7 +322,8 @@ async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
     crate::request::drop_slash_of_name(request.uri_mut());
     let uri = request.uri().clone();
     if let Some(confinement) = api.caller.confinement {
-        tunnel::confine(&api.engine, confinement, uri.path()).await?;
+        let method = request.method().clone();
+        tunnel::confine(&api.engine, confinement, &method, uri.path()).await?;
     }
     if CLUSTER_PATHS.contains(&uri.path().split('/').nth(1).unwrap_or_default()) {
         api.lifecycle.resumed().await;

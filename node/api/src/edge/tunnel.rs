@@ -5,7 +5,7 @@ use super::listener::Client;
 use crate::caller::{Caller, Confinement, Permission};
 use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use shoal_engine::EngineHandle;
 use shoal_model::error::printable;
 use shoal_model::reach::{ReachRequest, Target};
@@ -148,20 +148,21 @@ impl TunnelClients {
 pub(crate) async fn confine(
     engine: &EngineHandle,
     confinement: Confinement,
+    method: &Method,
     path: &str,
 ) -> ApiResult<()> {
     match confinement {
         Confinement::Task(task_id) => confine_to_task(engine, task_id, path).await,
-        Confinement::Builds => confine_to_builds(path),
+        Confinement::Builds => confine_to_builds(method, path),
     }
 }
 
 /// Admits a build, its session, its kept context, and a look at its result.
-fn confine_to_builds(path: &str) -> ApiResult<()> {
+fn confine_to_builds(method: &Method, path: &str) -> ApiResult<()> {
     match path.split('/').collect::<Vec<_>>()[..] {
-        ["", "build" | "session"]
-        | ["", "shoal", "v1", "build", "contexts", _]
-        | ["", "images", _, "json"] => Ok(()),
+        ["", "build" | "session"] | ["", "shoal", "v1", "build", "contexts", _] => Ok(()),
+        // With another method, this path names an image that ends in `/json`.
+        ["", "images", _, "json"] if method == Method::GET => Ok(()),
         _ => Err(ApiError::new(StatusCode::FORBIDDEN, "a tunnel to a builder only serves builds")),
     }
 }
