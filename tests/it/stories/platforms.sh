@@ -59,6 +59,12 @@ builds() {
     first=$(image_of shop_web)
     deploy --quiet
     is "$first" image_of shop_web
+    # One platform that fails stops the deployment.
+    printf 'FROM scratch\nCOPY busybox /\nARG TARGETARCH\nCOPY only-$TARGETARCH /\n' >app/Dockerfile.wide
+    touch "app/only-$wide"
+    sed 's/build: \./build: {dockerfile: Dockerfile.wide}/' app/compose.yaml >app/wide.yaml
+    refused "This was the build for linux/$narrow on node worker2" shoal deploy -c app/wide.yaml
+    is "$first" image_of shop_web
 
     # A build for one foreign platform takes its secrets and named contexts along, and its result comes back.
     WORD=hello shoal build --platform "linux/$narrow" --secret id=word,env=WORD --build-context more=app --no-cache -t narrow app

@@ -202,7 +202,13 @@ pub(super) async fn run(client: &Client, args: &DeployArgs, due: &[DueBuild]) ->
                 if !is_verbose {
                     eprint!("{}", log.whole());
                 }
-                failed(place, &names, &log.masked(&part.explain(error).text().unwrap_or_default()))
+                let mut why = log.masked(&part.explain(error).text().unwrap_or_default());
+                if parts.list.len() > 1 {
+                    why += &format!(
+                        "\nThis was the build{title}. To keep a service on one kind of node, give it a `platform`."
+                    );
+                }
+                failed(place, &names, &why)
             })?);
             if !args.wait.quiet {
                 eprintln!("Built in {seconds:.1}s");
