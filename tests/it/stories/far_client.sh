@@ -33,6 +33,13 @@ deployments() {
         has "verify: Service shop${count}_s1 converged" cat said
     done
 
+    # What only the running tasks show comes in the same stream.
+    printf 'FROM busybox\nVOLUME /data/inner\n' | shoal build -qt nested -
+    echo "{services: {db: {image: nested, command: sh -c 'touch /data/inner/row; sleep 1000', stop_signal: SIGKILL, volumes: ['data:/data']}}, volumes: {data: {}}}" >compose.yaml
+    far stack deploy -c compose.yaml nested
+    has 'anonymous volume' cat said
+    [ "$trips" -le 6 ]
+
     # Waiting costs nothing either, although the command explains it.
     echo 'services: {stuck: {image: busybox, deploy: {placement: {constraints: [node.labels.no==such]}}}}' >compose.yaml
     if far stack deploy --timeout 6s -c compose.yaml stuck 2>/dev/null; then false; fi
