@@ -1,12 +1,13 @@
 # shellcheck shell=bash
 # What the tests of `machine replace` share: tiny databases, and machines that lose their disks.
 
-# database NAME MACHINE: a service on the nodes with the label `data`. Its volume NAME holds the word that it first wrote.
+# database NAME MACHINE: starts a service on a node with the label `data`, and prints the word that it keeps in its volume NAME.
 database() {
     # shellcheck disable=SC2016 # The container's shell expands it.
     shoal svc create --name "$1" --init --constraint node.labels.data==yes --mount "source=$1,target=/data" busybox \
         sh -c '[ -e /data/word ] || cat /proc/sys/kernel/random/uuid >/data/word; sync; sleep 9999' >/dev/null
     eventually word "$1" "$2"
+    word "$1" "$2"
 }
 
 # word NAME MACHINE: prints what the running task on that machine finds in its volume.
@@ -17,7 +18,8 @@ word() {
 
 has_state() { prints "$2" shoal node inspect --format '{{.Status.State}}' "$1"; }
 
-give_restic() { on "$1" sh -c 'cat >/usr/local/bin/restic; chmod +x /usr/local/bin/restic' <"$(command -v restic)"; }
+# give_program MACHINE NAME: copies a program of this computer there.
+give_program() { on "$1" sh -c "cat >/usr/local/bin/$2; chmod +x /usr/local/bin/$2" <"$(command -v "$2")"; }
 
 # Gives the machine an empty disk, and a host key that the desk does not know yet. That key's line is in $LAB/new_key.
 reinstall() {

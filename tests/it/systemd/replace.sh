@@ -3,7 +3,7 @@
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/databases.sh"
 up 1 2
-give_restic 2
+give_program 2 restic
 shoal machine init root@m1
 shoal machine add root@m2
 shoal node update --label-add data=yes m2
@@ -21,7 +21,7 @@ says 'volume kept .* is moved to the new machine' shoal machine replace --plan m
 cp -a "$LAB/m2/root/srv/backups" "$LAB/backups"
 reinstall 2
 cp -a "$LAB/backups" "$LAB/m2/root/srv/"
-give_restic 2
+give_program 2 restic
 eventually has_state m2 down
 
 refuses 'volume kept .* is restored from the backup' shoal machine replace m2 root@m2
@@ -31,7 +31,8 @@ replace() { shoal machine replace --node-is-off --force m2 root@m2; }
 refuses 'has a new host key' replace
 is_clean 2
 accept_new_key 2
-says 'bare.1 does not start until' replace
+replace 2>&1 | tee "$LAB/said"
+grep -q 'bare.1 does not start until' "$LAB/said"
 
 prints "$kept" word kept 2
 prints 0/1 shoal svc ls --filter name=bare --format '{{.Replicas}}'

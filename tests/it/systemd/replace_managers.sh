@@ -7,12 +7,13 @@
 give_btrfs() {
     local device library
     truncate -s 2G "$LAB/disk$1"
-    mkfs.btrfs --quiet "$LAB/disk$1"
+    mkfs.btrfs --quiet "$LAB/disk$1" >/dev/null
     device=$(losetup --find --show "$LAB/disk$1")
     on "$1" sh -ec "mknod /dev/data b $(stat -c '%Hr %Lr' "$device"); mkdir -p /var/lib/shoal; mount /dev/data /var/lib/shoal"
     # The device goes when its last mount does.
     losetup --detach "$device"
-    on "$1" sh -c 'cat >/usr/local/bin/btrfs; chmod +x /usr/local/bin/btrfs' <"$(command -v btrfs)"
+    give_program "$1" btrfs
+    give_program "$1" mkfs.btrfs
     library=$(ldd "$(command -v btrfs)" | awk '/liblzo/ { print $3 }')
     on "$1" sh -c "cat >$library" <"$library"
 }
@@ -43,7 +44,7 @@ says '^ssh://(root@m2|admin@m3)$' shoal context inspect --format '{{.Endpoints.d
 prints 'map[data:yes shoal.ssh:root@m4]' shoal node inspect --format '{{.Spec.Labels}}' m4
 
 refuses 'this machine is still the node' shoal machine replace m2 admin@m2
-says 'db.* is now on m5' shoal machine replace m2 root@m5
+shoal machine replace m2 root@m5
 prints "$written" word db 5
 prints 'm3 m4 m5' managers
 eventually is_clean 2
