@@ -124,7 +124,12 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     let is_short_of_memory =
         node.description.as_ref().is_some_and(|description| description.is_short_of_memory);
     vec![
-        node.is_down().then(|| down("is down; start it, or drain it if it is to stay off", "ps")),
+        node.is_down().then(|| {
+            down(
+                "is down; start it, use `shoal machine replace`, or drain it if it is to stay off",
+                "ps",
+            )
+        }),
         node.disk_shortage().map(|shortage| {
             let reason = format!("node `{name}` is {shortage}, and takes no new tasks");
             about.warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))
