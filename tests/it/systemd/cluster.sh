@@ -39,7 +39,7 @@ prints "$before" containers
 
 # The context leads to m1, so these two commands lose their own way into the cluster.
 boot=$(boot_id 1)
-shoal machine reboot m1
+says 'm1: no service will be away' shoal machine reboot m1
 has_booted_since 1 "$boot"
 answers 1
 

@@ -7,6 +7,7 @@ give_program 2 restic
 shoal machine init root@m1
 shoal machine add root@m2
 shoal node update --label-add data=yes m2
+shoal ingress address m2 10.98.0.2
 import_busybox 1
 kept=$(database kept 2)
 database bare 2
@@ -31,12 +32,12 @@ replace() { shoal machine replace --node-is-off --force m2 root@m2; }
 refuses 'has a new host key' replace
 is_clean 2
 accept_new_key 2
-replace 2>&1 | tee "$LAB/said"
-grep -q 'bare.1 does not start until' "$LAB/said"
+says 'of bare.1 was on that node: its tasks wait' replace
 
 prints "$kept" word kept 2
 prints 0/1 shoal svc ls --filter name=bare --format '{{.Replicas}}'
 prints kept on 2 shoal volume ls --quiet
 prints 'map[data:yes shoal.ssh:root@m2]' shoal node inspect --format '{{.Spec.Labels}}' m2
+says 'm2 .*10.98.0.2' shoal ingress ls
 fails shoal node inspect "$old"
 says 'nothing is left to do' replace

@@ -64,7 +64,8 @@ pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<(
     })?;
     let role = new.spec.role.unwrap_or_default();
     print(&format!("{} is replaced by {} at {destination}, a {role}.\n", name(&old), name(&new)))?;
-    warn_of_rest(&left);
+    // The pins that are left are those that the new node does not meet.
+    left.pins.iter().for_each(|pin| say("WARNING", &render::replacement::pin(pin)));
     await_services(&cluster, &returning(&plan, &left), START_MAX).await
 }
 
@@ -304,23 +305,6 @@ async fn set_addresses(cluster: &Cluster, id: &str, addresses: Vec<String>) -> R
     cluster.retry(async || cluster.client.v1(&SET_ADDRESSES, &[id]).body(&body).send().await).await
 }
 
-/// Says what does not run, and how to go on.
-fn warn_of_rest(left: &Replacement) {
-    for HeldVolume { name, used_by, .. } in left.volumes.iter().filter(|held| is_waited_for(held)) {
-        let text = format!(
-            "{} does not start until volume `{name}` has data: use `shoal volume restore` or `adopt`, \
-             or `shoal volume reset {name}` to start empty",
-            used_by.join(", ")
-        );
-        say("WARNING", &text);
-    }
-    left.pins.iter().for_each(|pin| say("WARNING", &render::replacement::pin(pin)));
-}
-
-fn is_waited_for(volume: &HeldVolume) -> bool {
-    volume.rescue != Rescue::PerNode && !volume.used_by.is_empty()
-}
-
 /// The services whose data has come along, and that nothing else is known to keep from starting.
 fn returning<'a>(plan: &'a Replacement, left: &'a Replacement) -> BTreeSet<&'a str> {
     let mut held_up = services(&left.volumes);
@@ -329,6 +313,7 @@ fn returning<'a>(plan: &'a Replacement, left: &'a Replacement) -> BTreeSet<&'a s
 }
 
 fn services(volumes: &[HeldVolume]) -> BTreeSet<&str> {
-    let slots = volumes.iter().filter(|held| is_waited_for(held)).flat_map(|held| &held.used_by);
+    let slots =
+        volumes.iter().filter(|held| held.rescue != Rescue::PerNode).flat_map(|held| &held.used_by);
     slots.filter_map(|slot| slot.rsplit_once('.')).map(|(service, _)| service).collect()
 }
