@@ -1,6 +1,6 @@
 //! Fills in `install.sh` and Homebrew's formula, which name a release's address and the checksums of its archives.
 
-use crate::commands::{output, root};
+use crate::commands::root;
 use crate::toolchain::Target;
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
@@ -48,12 +48,11 @@ impl Origin {
         for text in [&self.key, &self.url] {
             let mut grep = Command::new("grep");
             grep.env("LC_ALL", "C").args(["-qaF", "--"]).arg(text).arg(binary);
-            output(&mut grep).with_context(|| {
-                format!(
-                    "`{}` was not built with this SHOAL_RELEASE_KEY and SHOAL_RELEASE_URL",
-                    binary.display()
-                )
-            })?;
+            ensure!(
+                grep.status().context("failed to run grep")?.success(),
+                "`{}` was not built with this SHOAL_RELEASE_KEY and SHOAL_RELEASE_URL",
+                binary.display()
+            );
         }
         Ok(())
     }
