@@ -4,10 +4,10 @@
 
 use crate::codec::Added;
 use crate::digest::Digest;
-use crate::node::KeyDigest;
+use crate::node::{KeyDigest, Node};
 use crate::reference::Reference;
 use crate::spec::Platform;
-use crate::{NodeId, ServiceId, Timestamp};
+use crate::{NodeId, NodeRole, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -34,6 +34,16 @@ pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
 /// A worker with this label shares build steps with the managers, in both directions. Its images replace
 /// older ones of the same name.
 pub const BUILDER_LABEL: &str = "shoal.builder";
+
+impl Node {
+    /// Whether it is trusted with the sources, secrets and results of builds: a manager, or a worker with the label
+    /// [`BUILDER_LABEL`].
+    pub fn is_builder(&self) -> bool {
+        self.spec.role == NodeRole::Manager
+            || self.manager.is_some()
+            || self.spec.labels.contains_key(BUILDER_LABEL)
+    }
+}
 
 /// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -206,14 +206,6 @@ impl Node {
         Some(crate::spec::Platform { os: os.clone(), architecture: architecture.clone() })
     }
 
-    /// Whether it is trusted with the sources, secrets and results of builds: a manager, or a worker with the label
-    /// [`crate::images::BUILDER_LABEL`].
-    pub fn is_builder(&self) -> bool {
-        self.spec.role == NodeRole::Manager
-            || self.manager.is_some()
-            || self.spec.labels.contains_key(crate::images::BUILDER_LABEL)
-    }
-
     /// The name that a user sees: the given one, else the host name, else the id.
     pub fn display_name(&self) -> String {
         if !self.spec.name.is_empty() {
