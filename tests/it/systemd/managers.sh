@@ -49,11 +49,10 @@ echo "Another manager has answered after $(((${EPOCHREALTIME/./} - start) / 1000
 [ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || fail 'the silent machine was waited for'
 says '"Name":"ticker"' page /api/v1.51/services
 echo x | shoal secret create after -
-refuses 'about one machine, so no other is asked' shoal system prune --force
-grep -q 'still waiting for ssh://root@m1' <<<"$output"
+refuses 'still waiting for ssh://root@m1. This is about one machine' desk timeout 12 "$SHOAL" system prune --force
 
 # The streams have gone on, without a gap and without a repetition.
-eventually ticks_beyond "$(on 2 shoal service logs --raw --tail 1 ticker | cut -d' ' -f2)"
+eventually ticks_beyond $(($(last_tick) + 5))
 # shellcheck disable=SC2016 # awk expands it.
 prints '' awk '$2 != NR' "$LAB/ticks"
 eventually grep -q name=after "$LAB/events"
