@@ -36,7 +36,7 @@ killed add --role manager root@m2 admin@m3
 { cat "$SHOAL" && echo next; } >"$LAB/next"
 killed upgrade --monitor 0s --binary "$LAB/next"
 for number in 1 2 3; do
-    prints shoal on $number ls /usr/local/bin
+    prints $'docker\nshoal' on $number ls /usr/local/bin
     on $number cat /usr/local/bin/shoal | cmp - "$LAB/next"
 done
 killed rm m1
