@@ -1,4 +1,4 @@
-//! How `ssh` is run: all calls for one machine share a login, and none outlives this process.
+//! How `ssh` is run: all calls for one machine share a login, and no session outlives this process.
 //!
 //! The login is OpenSSH's control master. It ends by itself a little after its last use, so commands in a row share it
 //! too. See docs/reference/client.md.
@@ -113,29 +113,40 @@ fn control_path() -> Option<String> {
 pub(crate) struct Tethered {
     pub(crate) child: Child,
     /// A shell that waits for the end of a pipe from this process. macOS has no signal for a parent's death.
-    guard: Child,
+    guard: Option<Child>,
 }
 
 impl Tethered {
-    pub(crate) fn spawn(mut command: Command) -> io::Result<Self> {
+    pub(crate) fn spawn(command: Command) -> io::Result<Self> {
+        let mut process = Self::spawn_loose(command)?;
+        process.tie()?;
+        Ok(process)
+    }
+
+    /// Until it is [tied](Self::tie), the process is left to end by itself.
+    pub(super) fn spawn_loose(mut command: Command) -> io::Result<Self> {
         // Ctrl-C reaches all processes of the terminal, but `run` needs its connection to pass the signal on.
         let interrupt = SigSet::from(Signal::SIGINT);
         // SAFETY: pthread_sigmask(3) may be called between fork and exec.
         unsafe { command.pre_exec(move || Ok(interrupt.thread_block()?)) };
-        let mut child = command.spawn()?;
-        let id = child.id().ok_or(io::ErrorKind::NotFound)?;
+        Ok(Self { child: command.spawn()?, guard: None })
+    }
+
+    pub(super) fn tie(&mut self) -> io::Result<()> {
+        let (None, Some(id)) = (&self.guard, self.child.id()) else { return Ok(()) };
         let mut guard = Command::new("/bin/sh");
         guard.arg("-c").arg(format!("read -r line; kill {id}")).process_group(0);
         match guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(guard) => Ok(Self { child, guard }),
-            Err(err) => child.start_kill().and(Err(err)),
+            Ok(guard) => self.guard = Some(guard),
+            Err(err) => return self.child.start_kill().and(Err(err)),
         }
+        Ok(())
     }
 
     pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.child.wait().await?;
         // From now on, the id may become another process's.
-        drop(self.guard.start_kill());
+        drop(self.guard.as_mut().map(Child::start_kill));
         Ok(status)
     }
 }
@@ -192,6 +203,19 @@ mod tests {
         let mut kept = Vec::new();
         let ended = read_tail(&mut output, &mut kept);
         tokio::time::timeout(Duration::from_secs(60), ended).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_loose_process_finishes_its_work() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "cat; sleep 0.2; echo finished"]);
+        shell.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = Tethered::spawn_loose(shell).unwrap();
+        let mut output = process.child.stdout.take();
+        drop(process);
+        let mut kept = Vec::new();
+        read_tail(&mut output, &mut kept).await;
+        assert_eq!(kept, b"finished\n");
     }
 
     #[test]

@@ -181,7 +181,8 @@ impl Remote {
     }
 
     async fn greet(&self) -> Result<(Answer, BufReader<UnixStream>, Tethered), Failure> {
-        let unstarted = |err| Failure::new(format!("failed to run `ssh`: {err}"), RELAY_PAUSE);
+        let unstarted =
+            |err: io::Error| Failure::new(format!("failed to run `ssh`: {err}"), RELAY_PAUSE);
         let (mut stream, mut process) = self.spawn().map_err(unstarted)?;
         let mut said = Vec::new();
         let answer = {
@@ -204,7 +205,7 @@ impl Remote {
                     "logging in prints a text, but only commands may write to standard output";
                 Err(Failure::new(format!("{rule}: {line}"), LOGIN_PAUSE))
             }
-            Ok(answer) => Ok((answer, stream, process)),
+            Ok(answer) => process.tie().map(|()| (answer, stream, process)).map_err(unstarted),
             Err(_) => Err(failure(process, said).await),
         }
     }
@@ -215,7 +216,11 @@ impl Remote {
         let theirs = OwnedFd::from(theirs);
         let mut ssh = self.login.command(&self.command);
         ssh.stdin(theirs.try_clone()?).stdout(theirs).stderr(Stdio::piped());
-        Ok((BufReader::new(UnixStream::from_std(ours)?), Tethered::spawn(ssh)?))
+        let stream = BufReader::new(UnixStream::from_std(ours)?);
+        // A firewall counts a login that is cut short too, so one that can ask nothing is left to finish for the next
+        // command. Its session then ends at once, because its input is closed.
+        let spawn = if self.login.is_unattended { Tethered::spawn_loose } else { Tethered::spawn };
+        Ok((stream, spawn(ssh)?))
     }
 }
 
