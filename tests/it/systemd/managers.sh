@@ -25,7 +25,7 @@ shoal machine add --role manager root@m2 root@m3
 prints 'ssh://root@m1 ssh://root@m2 ssh://root@m3 ' shoal context inspect --format '{{range .Cluster.Managers}}{{.Host}} {{end}}'
 import_busybox 2
 # shellcheck disable=SC2016 # The container expands it.
-on 2 shoal service create --quiet --name ticker --constraint node.hostname==m2 busybox \
+on 2 shoal service create --detach --name ticker --constraint node.hostname==m2 busybox \
     sh -c 'i=0; while sleep 0.2; do i=$((i + 1)); echo tick $i; done'
 shoal service logs --follow --raw ticker >"$LAB/ticks" &
 shoal events --filter type=secret >"$LAB/events" &
