@@ -4,6 +4,7 @@ mod apply;
 mod certificates;
 mod codec;
 mod compose;
+mod delta;
 mod dns;
 mod dockerfile;
 mod events;
@@ -19,7 +20,7 @@ mod websocket;
 
 pub(crate) use target::Target;
 
-pub(crate) const TARGETS: [Target; 15] = [
+pub(crate) const TARGETS: [Target; 16] = [
     codec::TARGET,
     apply::TARGET,
     tar::TARGET,
@@ -35,4 +36,5 @@ pub(crate) const TARGETS: [Target; 15] = [
     headers::TARGET,
     mirror::TARGET,
     traefik::TARGET,
+    delta::TARGET,
 ];
