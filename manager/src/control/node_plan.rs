@@ -6,6 +6,7 @@ use super::volume_data::replacement;
 use crate::loops::forecast::Forecast;
 use crate::rules::Failure;
 use crate::rules::guards::nodes::held_volumes;
+use crate::rules::volumes::changes::backup_as_of;
 use crate::rules::volumes::failover;
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, StoreAction};
@@ -150,6 +151,6 @@ fn what_is_left(state: &State, volume: &Volume, failover_to: Option<NodeId>) -> 
             .max_by_key(|(_, as_of)| *as_of)
             .map(|(id, as_of)| (state.node_name(id), as_of)),
         failover_to: failover_to.map(|id| state.node_name(id)),
-        backup_at: volume.status.backups.last_success.as_ref().map(|backup| backup.at),
+        backup_at: backup_as_of(state, volume),
     }
 }

@@ -6,6 +6,7 @@ use crate::consensus::Consensus as _;
 use crate::context::Context;
 use crate::control::ControlApi;
 use crate::rules::task::in_rotation;
+use crate::rules::volumes::changes::backup_as_of;
 use crate::store::Store;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use proptest::prelude::*;
@@ -20,7 +21,7 @@ use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::task::ContainerStatus;
-use shoal_model::{NodeState, RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus};
+use shoal_model::{NodeState, RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus, Volume};
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -544,6 +545,22 @@ fn a_replacement_takes_the_newest_data_that_is_left() {
     let copied = rescue_after("heal a\nwait 3\ncopies data 1\nwait 8\nkill a\nwait 5");
     assert!(matches!(&copied, Rescue::Failover { node, .. } if node == "b"), "{copied:?}");
     assert!(matches!(rescue_after("kill b\nwait 5"), Rescue::Restore { .. }));
+}
+
+#[test]
+fn a_backup_is_as_old_as_its_start_however_long_it_took() {
+    let mut world = world_after(
+        "node a\nsecret\nservice db 1 volume=data\nwait 2\nnode b\nschedule data 86400\nwait 3",
+    );
+    let asked_at = world.wall();
+    play(&mut world, "backup data\nwait 3\nkill a\nwait 5");
+    let stored = world.state.volumes_by_node(world.node("a")).next().unwrap();
+    let mut volume = Volume::clone(stored);
+    let ended_at = asked_at.plus(Duration::from_secs(3_600));
+    volume.status.backups.last_success.as_mut().unwrap().at = ended_at;
+    assert_eq!(backup_as_of(&world.state, &volume), Some(asked_at));
+    let plan = ask(&world, &[], PlanReplacement(world.node("a"))).unwrap();
+    assert_eq!(plan.volumes[0].rescue, Rescue::Restore { at: asked_at });
 }
 
 #[test]

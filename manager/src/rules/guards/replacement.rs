@@ -1,6 +1,7 @@
 //! What becomes of a node's data when another machine takes its place. No volume is emptied without the user's word.
 
 use super::nodes::spare_data;
+use crate::rules::volumes::changes::backup_as_of;
 use crate::rules::volumes::failover::{self, Failover};
 use crate::rules::volumes::placement::mates;
 use crate::store::State;
@@ -65,11 +66,12 @@ fn describe(state: &State, volume: &Volume, is_lost: bool) -> HeldVolume {
 /// The newest data that is left. The volumes of a task all come from copies, or all from backups.
 fn without_holder(state: &State, volume: &Volume) -> Rescue {
     let Some(failover) = best_failover(state, volume) else {
-        return last_backup(volume).map_or(Rescue::Stranded, |at| Rescue::Restore { at });
+        return last_backup(state, volume).map_or(Rescue::Stranded, |at| Rescue::Restore { at });
     };
     // `None` is the least, so this has a time only if each of the volumes has a backup.
-    let oldest_backup = failover.parts.iter().map(|part| last_backup(part.volume)).min().flatten();
-    if let Some(at) = last_backup(volume).filter(|_| oldest_backup > failover.as_of()) {
+    let oldest_backup =
+        failover.parts.iter().map(|part| last_backup(state, part.volume)).min().flatten();
+    if let Some(at) = last_backup(state, volume).filter(|_| oldest_backup > failover.as_of()) {
         return Rescue::Restore { at };
     }
     let node_id = failover.target;
@@ -91,9 +93,9 @@ fn best_failover<'a>(state: &'a State, volume: &'a Volume) -> Option<Failover<'a
         .max_by_key(|found| (found.as_of(), found.target))
 }
 
-fn last_backup(volume: &Volume) -> Option<Timestamp> {
+fn last_backup(state: &State, volume: &Volume) -> Option<Timestamp> {
     volume.policy.backup.as_ref()?;
-    volume.status.backups.last_success.as_ref().map(|backup| backup.at)
+    backup_as_of(state, volume)
 }
 
 fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {

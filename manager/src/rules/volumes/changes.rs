@@ -126,6 +126,15 @@ pub(crate) fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a V
     able.map(|other| &**other).collect()
 }
 
+/// When the volume's last good backup was asked for, so that it has all that was written before. Only a volume whose
+/// own schedule is due notes that time for its group. Once a later backup is asked for, only the end of this one is known.
+pub(crate) fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> {
+    let ended_at = volume.status.backups.last_success.as_ref()?.at;
+    let members = backed_up_with(state, volume).into_iter().chain([volume]);
+    let asked_at = members.map(|member| member.status.backups.handled_until).max()?;
+    Some(asked_at.min(ended_at))
+}
+
 /// Gives the volume a policy, and takes from its status what was true only of the old one.
 pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timestamp) {
     let old = std::mem::replace(&mut volume.policy, policy);
