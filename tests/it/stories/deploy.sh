@@ -55,6 +55,11 @@ no_match Updating "$said"
 is 1 newest '{{.Version}}'
 has 'built one' shoal stack build-log myshop
 
+# Without the cache, as after the loss of the machine that has built it, the running image gives its steps.
+shoal builder prune -af
+deploy
+has 'Nothing has changed' cat "$said"
+
 # A change of the code alone.
 echo two >index.html
 has 'a new build of myshop-web' shoal deploy --plan

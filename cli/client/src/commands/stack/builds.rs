@@ -2,7 +2,7 @@
 
 use super::board::Board;
 use super::build_log::BuildLog;
-use super::images::{arguments, exists};
+use super::images::{arguments, exists, in_use};
 use super::objects::warn;
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
@@ -18,6 +18,7 @@ use shoal_model::error::printable;
 use shoal_model::release::BUILD_LOG_BYTES_MAX;
 use shoal_wire::docker::mount::MountType;
 use shoal_wire::docker::progress::{Message, StepEvent};
+use shoal_wire::docker::service as docker;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::build_plan::{BuildPlan, ImageUser, WantedBuild};
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,14 +175,22 @@ pub(super) fn plan(due: &[DueBuild]) -> String {
     due.iter().map(line).collect()
 }
 
-/// Runs the builds, and returns the ends of their logs.
-pub(super) async fn run(client: &Client, args: &DeployArgs, due: &[DueBuild]) -> Result<String> {
+/// Runs the builds, and returns the ends of their logs. `present` has the services of the cluster.
+pub(super) async fn run(
+    client: &Client,
+    args: &DeployArgs,
+    due: &[DueBuild],
+    present: &[docker::Service],
+) -> Result<String> {
+    let earlier =
+        future::join_all(due.iter().map(|due| earlier_result(client, due, present))).await;
     let mut logs = String::new();
     let asks_for_log = variable("BUILDKIT_PROGRESS").is_some_and(|style| style == "plain");
     let is_verbose = args.verbose || (asks_for_log && !args.wait.quiet);
-    for DueBuild { place, images, build, plan } in due {
+    for (DueBuild { place, images, build, plan }, earlier) in due.iter().zip(earlier) {
         let names = images.join(", ");
         let mut arguments = arguments(build);
+        arguments.cache_from.extend(earlier);
         if !plan.parts.is_empty() {
             arguments.platform = plan.parts.iter().map(|part| part.platform.clone()).collect();
         }
@@ -221,6 +230,19 @@ pub(super) async fn run(client: &Client, args: &DeployArgs, due: &[DueBuild]) ->
         combined.map_err(|error| failed(place, &names, &error.text().unwrap_or_default()))?;
     }
     Ok(logs)
+}
+
+/// The running image whose steps the build may take over. Another node than this manager may lack it, and would look
+/// for it in a registry.
+async fn earlier_result(
+    client: &Client,
+    due: &DueBuild,
+    present: &[docker::Service],
+) -> Option<String> {
+    if due.plan.parts.iter().any(|part| part.node.is_some()) {
+        return None;
+    }
+    in_use(client, due.images.first()?, present).await
 }
 
 fn failed(place: &str, image: &str, why: &str) -> CliError {

@@ -102,7 +102,7 @@ impl Draft<'_> {
             Default::default()
         } else {
             let release = release::of_folder(&self.loaded.folder, args.message.as_deref());
-            (release, builds::run(client, args, due).await?)
+            (release, builds::run(client, args, due, &self.present).await?)
         };
         let mut stack = self.loaded.stack.clone();
         let built = images::Built {

@@ -10,6 +10,7 @@ use crate::error::{CliError, Result};
 use futures_util::future;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::reference::Reference;
+use shoal_wire::docker::image::ImageInspect;
 use shoal_wire::docker::service as docker;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::docker::value::{Labels, Ulimit};
@@ -28,6 +29,25 @@ pub(super) async fn exists(client: &Client, image: &str) -> bool {
     let found = call.registry_auth(registry::credentials(image).unwrap_or_default()).send().await;
     // If nodes disagree on the name, there is more than one.
     matches!(found, Ok(()) | Err(CliError::Daemon { code: ErrorCode::OutOfDate, .. }))
+}
+
+/// The id of the image that a service runs under this name, if the daemon has it. Its steps outlive the cache of the
+/// machine that has built it, so that the same sources keep giving the same image. `None` also if the daemon has since
+/// given the name to another image, such as one that was built without the cache.
+pub(super) async fn in_use(
+    client: &Client,
+    name: &str,
+    present: &[docker::Service],
+) -> Option<String> {
+    let mut all = present.iter().map(|service| &service.spec.task_template.container_spec.image);
+    let pinned = all.find(|image| is_pin_of(image, name))?;
+    let (running, named) = tokio::join!(local_id(client, pinned), local_id(client, name));
+    running.filter(|running| named.as_ref().is_none_or(|named| named == running))
+}
+
+async fn local_id(client: &Client, image: &str) -> Option<String> {
+    let found = client.get(&["images", image, "json"]).json::<ImageInspect>().await;
+    found.ok().map(|image| image.id)
 }
 
 /// A build of a Compose file as one of `shoal build`, whose environment variables apply to it too.
