@@ -70,7 +70,11 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
         text += &format!("{severity:<10}{reason}\n{:<10}for {age}; try `{command}`\n", "");
     }
     match status.conditions.len() {
-        0 if !status.stale => text += "Nothing is wrong.\n",
+        0 if status.stale => {}
+        0 if status.replicas.ready < status.replicas.total => {
+            text += "No trouble is confirmed, but not all replicas serve: see `shoal svc ls`.\n";
+        }
+        0 => text += "Nothing is wrong.\n",
         all if all > shown_max => {
             text += &format!("\n`shoal status --all` shows {} more.\n", all - shown_max);
         }
@@ -82,6 +86,16 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_replicas_are_not_called_well_before_they_are_a_condition() {
+        let says = |ready| {
+            let status = Status { replicas: Count { ready, total: 5 }, ..Status::default() };
+            screen(&status, 1, Timestamp(0))
+        };
+        assert!(says(4).contains("not all replicas serve"));
+        assert!(says(5).contains("Nothing is wrong"));
+    }
 
     #[test]
     fn the_screen_is_bounded_and_takes_no_escape_codes() {

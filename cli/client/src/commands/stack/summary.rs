@@ -3,20 +3,26 @@
 use super::{objects, release, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
+use crate::commands::explain::harmless;
 use crate::commands::print;
 use crate::error::Result;
 use shoal_model::error::escaped;
+use shoal_model::quote::with_quote;
 use shoal_wire::docker::route::RouteTls;
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::route::{ROUTES, RouteStatus, RoutesQuery};
 use shoal_wire::v1::stack::{Deployed, DeploymentState, StackStatus};
+use shoal_wire::v1::status::{Condition, STATUS, SubjectKind};
+
+/// The kinds of conditions which say that a service does not run as it should.
+const OUTAGES: [&str; 2] = ["replicas_missing", "crash_loop"];
 
 /// What the leader has answered to a deployment.
 pub(super) struct Outcome {
     deployment_id: String,
     /// Whether the stack keeps its version, and its networks, secrets and configs.
     is_repeated: bool,
-    unchanged_services: usize,
+    unchanged_services: Vec<String>,
 }
 
 impl Outcome {
@@ -25,7 +31,7 @@ impl Outcome {
         Self {
             deployment_id: deployed.deployment_id.clone(),
             is_repeated: before == Some(deployed.version) && deployed.changes.is_empty(),
-            unchanged_services: deployed.unchanged.len(),
+            unchanged_services: deployed.unchanged.clone(),
         }
     }
 }
@@ -40,10 +46,11 @@ pub(super) async fn show(
     if flags.plan || flags.quiet || objects::detaches(flags.detach) {
         return Ok(());
     }
-    let (status, services, routes) = tokio::join!(
+    let (status, services, routes, health) = tokio::join!(
         watch::status(client, stack),
         objects::services(client, stack),
         client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send(),
+        client.v1(&STATUS, &[]).send(),
     );
     let status = status.unwrap_or_default();
     let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
@@ -54,7 +61,23 @@ pub(super) async fn show(
     });
     let addresses = routes.map(|routes| addresses(&routes, &services)).unwrap_or_default();
     let lines = stopped.chain(addresses).map(|line| format!("  {}\n", escaped(&line)));
-    print(&format!("{heading}\n{}", lines.collect::<String>()))
+    print(&format!("{heading}\n{}", lines.collect::<String>()))?;
+    let conditions = health.map(|health| health.conditions).unwrap_or_default();
+    outages(&conditions, &outcome.unchanged_services).iter().for_each(objects::warn);
+    Ok(())
+}
+
+/// What ails the services that the deployment has not changed, and so may not have waited for.
+fn outages(conditions: &[Condition], unchanged: &[String]) -> Vec<String> {
+    let own = conditions.iter().filter(|condition| {
+        OUTAGES.contains(&condition.kind.as_str())
+            && condition.subject.kind == SubjectKind::Service
+            && unchanged.contains(&condition.subject.name)
+    });
+    let lines = own.map(|Condition { reason, quote, command, .. }| {
+        harmless(&format!("{}; try `{command}`", with_quote(reason, quote)))
+    });
+    lines.collect()
 }
 
 fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<String> {
@@ -64,7 +87,7 @@ fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<Strin
     })?;
     let title = release::title(version.version, &release::of_version(version));
     let all = status.services.len();
-    let changed = all.saturating_sub(outcome.unchanged_services);
+    let changed = all.saturating_sub(outcome.unchanged_services.len());
     Some(if changed == 0 && outcome.is_repeated && status.pruned.is_empty() {
         format!("Nothing has changed: stack {stack} runs {title}")
     } else {
@@ -109,5 +132,32 @@ fn url(route: &RouteStatus, service: &Service) -> String {
             format!("{scheme}://{}  (its certificate is {state}: see `shoal cert ls`)", route.name)
         }
         None => format!("{scheme}://{}", route.name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_wire::v1::status::Subject;
+
+    #[test]
+    fn only_the_outages_of_unchanged_services_are_named() {
+        let condition = |kind: &str, name: &str| Condition {
+            kind: kind.to_owned(),
+            subject: Subject {
+                kind: SubjectKind::Service,
+                name: name.to_owned(),
+                ..Subject::default()
+            },
+            reason: format!("{name} is down"),
+            command: "help".to_owned(),
+            ..Condition::default()
+        };
+        let conditions = [
+            condition("replicas_missing", "shop_db"),
+            condition("second_writer", "shop_db"),
+            condition("crash_loop", "shop_web"),
+        ];
+        assert_eq!(outages(&conditions, &["shop_db".to_owned()]), ["shop_db is down; try `help`"]);
     }
 }
