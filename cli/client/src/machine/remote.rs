@@ -5,7 +5,7 @@ use super::progress::{say, wait_for};
 use super::ssh::{Output, Ssh, shell};
 use crate::client::Client;
 use crate::destination::Destination;
-use crate::doctor::Report;
+use crate::doctor::{Check, Finding, Report};
 use crate::error::{CliError, Result};
 use crate::installed::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
 use crate::membership::membership;
@@ -201,14 +201,18 @@ impl Machine {
         // The user of a context has no sudo, and so needs the group.
         let user = if self.ssh.is_root { "" } else { " --user \"$SUDO_USER\"" };
         let mut script = format!("$shoal install{user}");
+        let mut has_closed_ports = false;
         if self.facts.is_packaged {
             self.say("keeping the binary of its package");
         } else {
             let binary = binaries.for_architecture(&self.facts.architecture).await?;
             if !self.runs(binary).await? {
-                let warnings = self.stage(binary).await?;
-                if !warnings.is_empty() {
-                    self.say(&warnings);
+                for warning in self.stage(binary).await? {
+                    if warning.check == Check::Firewall {
+                        has_closed_ports = true;
+                    } else {
+                        self.say(&warning.to_string());
+                    }
                 }
                 script = format!("mv $shoal.new $shoal && {script}");
             }
@@ -219,7 +223,21 @@ impl Machine {
         if output.succeeded && !output.stderr.is_empty() {
             self.say(&output.stderr);
         }
-        succeeded("install Shoal", output).map(drop)
+        succeeded("install Shoal", output)?;
+        if has_closed_ports {
+            self.warn_of_closed_ports().await;
+        }
+        Ok(())
+    }
+
+    /// Names the ports that are still closed. The installation opens them in the firewalls that it knows.
+    async fn warn_of_closed_ports(&self) {
+        let output = self.try_run("$shoal doctor --machine --format json", &[]).await.ok();
+        let report = output.and_then(|output| serde_json::from_str::<Report>(&output.stdout).ok());
+        let report = report.unwrap_or_default();
+        for finding in report.problems().filter(|finding| finding.check == Check::Firewall) {
+            self.say(&finding.to_string());
+        }
     }
 
     /// Installs a program that the machine lacks. The node is useful without it, so a failure is only a warning.
@@ -254,7 +272,7 @@ impl Machine {
     }
 
     /// Puts `binary` at `$shoal.new`, has it check the machine, and returns its warnings. A failure leaves no file behind.
-    pub(super) async fn stage(&self, binary: &Binary) -> Result<String> {
+    pub(super) async fn stage(&self, binary: &Binary) -> Result<Vec<Finding>> {
         let size = binary.bytes.len();
         self.say(&format!("sending the binary ({} MB)", size.div_ceil(1_000_000)));
         // A connection that breaks looks like the end of the input, so the size is compared.
@@ -272,11 +290,12 @@ impl Machine {
             let stderr = output.stderr;
             return Err(CliError::Refused(format!("the binary does not work there\n{stderr}")));
         };
-        let problems = report.problems().map(ToString::to_string).collect::<Vec<_>>().join("\n");
         if report.has_errors() {
+            let problems =
+                report.problems().map(ToString::to_string).collect::<Vec<_>>().join("\n");
             return Err(CliError::Refused(format!("Shoal can't run there yet\n{problems}")));
         }
-        Ok(problems)
+        Ok(report.problems().cloned().collect())
     }
 }
 
