@@ -54,6 +54,7 @@ pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<(
     let machine = log_in(&cluster, &old, destination).await;
     let machine = machine.map_err(|error| failure(&destination.host, &error))?;
 
+    let is_elsewhere = !cluster.destination(&old).is_ok_and(|known| known.host == destination.host);
     let job = Job { args, old: &old, plan: &plan, machine: &machine };
     let (new, left) = job.run(&mut cluster, &binaries).await.map_err(|error| {
         if matches!(error, CliError::Exit(_)) {
@@ -64,9 +65,20 @@ pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<(
     })?;
     let role = new.spec.role.unwrap_or_default();
     print(&format!("{} is replaced by {} at {destination}, a {role}.\n", name(&old), name(&new)))?;
+    if plan.lost && is_elsewhere {
+        say("WARNING", &if_it_returns(&name(&old)));
+    }
     // The pins that are left are those that the new node does not meet.
     left.pins.iter().for_each(|pin| say("WARNING", &render::replacement::pin(pin)));
     await_services(&cluster, &returning(&plan, &left), START_MAX).await
+}
+
+/// A dead machine was not told of its removal.
+fn if_it_returns(name: &str) -> String {
+    format!(
+        "erase the old machine of `{name}`, or keep it off: if it starts, it may run its old tasks on their old data\n\
+         If it does start, run `shoal leave --force` and `shoal uninstall` on it. That keeps its volumes."
+    )
 }
 
 /// The node that the user means. The new machine may have joined under the same host name already.
