@@ -182,7 +182,7 @@ impl Client {
         match (&self.managers, self.target) {
             (Some(managers), Target::Cluster) => managers.send(request, self.limit).await,
             (Some(managers), Target::Machine) => {
-                self.dialer.send(request, self.limit).await.map_err(|error| managers.explain(error))
+                managers.send_to_machine(&self.dialer, request, self.limit).await
             }
             (Some(_), Target::Manager) | (None, _) => self.dialer.send(request, self.limit).await,
         }

@@ -75,6 +75,10 @@ on 1 shoal init
 echo x | says 'a manager of another cluster' shoal secret create ours -
 prints '' on 1 shoal secret ls --quiet
 says ours on 2 shoal secret ls
+on 1 shoal volume create theirs
+refuses 'a manager of another cluster' shoal volume rm theirs
+says 'a manager of another cluster' shoal ps
+prints theirs on 1 shoal volume ls --quiet --filter name=theirs
 
 # A manager's word makes no host known, whatever the user's settings of ssh allow. Another $HOME shares no login.
 cp "$LAB/known_hosts" "$LAB/all_hosts"

@@ -6,11 +6,11 @@
 
 use super::dial::{Dialer, Endpoint};
 use super::pool::Body;
-use super::probe::{News, ping, probe};
+use super::probe::{News, cluster_id, ping, probe, stranger};
 use super::race::{Race, race};
 use super::roster::{self, Entry, Roster};
 use crate::error::{CliError, Result};
-use futures_util::future::{BoxFuture, Shared, WeakShared, maybe_done};
+use futures_util::future::{BoxFuture, Shared, WeakShared, join, maybe_done};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::{Body as _, Bytes, Incoming};
@@ -27,7 +27,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
 /// A manager that has sent nothing for this long is asked whether it is still there.
@@ -52,6 +52,8 @@ pub(crate) struct Managers {
     context: String,
     /// The context's own machine.
     home: Arc<Dialer>,
+    /// Whether that machine has been found in another cluster.
+    is_home_foreign: OnceCell<bool>,
     /// `None` until the first search has succeeded.
     current: watch::Sender<Option<Arc<Dialer>>>,
     state: Mutex<State>,
@@ -89,6 +91,7 @@ impl Managers {
         Some(Arc::new(Self {
             context: context.to_owned(),
             home: Arc::clone(home),
+            is_home_foreign: OnceCell::new(),
             current: watch::Sender::new(None),
             state: Mutex::new(state),
         }))
@@ -121,6 +124,42 @@ impl Managers {
             )),
             other => other,
         })
+    }
+
+    /// Like [`Dialer::send`], for a request about one machine. If that is the context's own, and now a manager of another
+    /// cluster, a change is refused. A read only gets a warning, so that the user can look into it.
+    pub(crate) async fn send_to_machine(
+        &self,
+        machine: &Arc<Dialer>,
+        request: Request<Body>,
+        limit: Option<Limit>,
+    ) -> Result<Response<Incoming>> {
+        let is_foreign = async {
+            Arc::ptr_eq(machine, &self.home)
+                && *self.is_home_foreign.get_or_init(|| self.examine_home()).await
+        };
+        let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
+        let answer = if only_reads {
+            join(is_foreign, machine.send(request, limit)).await.1
+        } else if is_foreign.await {
+            return Err(CliError::refused("nothing was changed on a machine of another cluster"));
+        } else {
+            machine.send(request, limit).await
+        };
+        answer.map_err(|error| self.explain(error))
+    }
+
+    /// Warns if the context's own machine names another cluster, and returns whether it does.
+    async fn examine_home(&self) -> bool {
+        let ours = self.state.lock().roster.cluster_id.clone();
+        if ours.is_empty() {
+            return false;
+        }
+        let is_foreign = cluster_id(&self.home).await.is_some_and(|theirs| theirs != ours);
+        if is_foreign {
+            eprintln!("WARNING: {}", stranger(&self.home.host, &self.context));
+        }
+        is_foreign
     }
 
     /// The manager that requests go to now.

@@ -68,12 +68,22 @@ pub(super) async fn probe(
         Standing::Leaderless => Verdict::Fallback(None),
         Standing::NoManager(_) if is_alone => Verdict::Fallback(None),
         Standing::NoManager(reason) => Verdict::Failed(CliError::Refused(reason)),
-        Standing::Stranger => Verdict::Failed(CliError::Refused(format!(
-            "the daemon at {host} is a manager of another cluster than this context's. If you mean that \
-             cluster, run `shoal context update {context} --docker host={host}`",
-            host = dialer.host
-        ))),
+        Standing::Stranger => Verdict::Failed(CliError::Refused(stranger(&dialer.host, &context))),
     }
+}
+
+/// The id of the cluster that the daemon is a manager of. `None` if it does not say.
+pub(super) async fn cluster_id(dialer: &Dialer) -> Option<String> {
+    let info = get::<Info>(dialer, "/info").await.ok()??;
+    info.swarm.cluster.map(|cluster| cluster.id).filter(|id| !id.is_empty())
+}
+
+/// Why the daemon at `host` is not used, and the way out.
+pub(super) fn stranger(host: &str, context: &str) -> String {
+    format!(
+        "the daemon at {host} is a manager of another cluster than this context's. If you mean that \
+         cluster, run `shoal context update {context} --docker host={host}`"
+    )
 }
 
 /// Ends when the daemon has answered, or is known not to.
