@@ -85,6 +85,7 @@ cp "$LAB/known_hosts" "$LAB/all_hosts"
 sed -i '/^10.98.0.[23] /d' "$LAB/known_hosts"
 sed -i '1i StrictHostKeyChecking no' "$LAB/ssh_config"
 HOME=$LAB refuses 'Host key verification failed' shoal node ls
+grep -q 'ssh ssh://root@m2' <<<"$output"
 prints 1 grep -c '^[^#]' "$LAB/known_hosts"
 cp "$LAB/all_hosts" "$LAB/known_hosts"
 

@@ -409,6 +409,11 @@ impl Managers {
         for (index, error) in failures {
             let name = roster.name_of(&candidates[*index].host);
             text += &format!("\n  {name}: {}", reason(error).replace('\n', "\n    "));
+            if reason(error).contains("Host key verification failed")
+                && let Some((machine, _)) = roster::split(&candidates[*index].host)
+            {
+                text += &format!("\n    To check its key, run `ssh {}`.", machine.url());
+            }
         }
         Unanswered(
             text + "\nIf a machine runs, try `ssh` to it by hand. Only the context's own may ask about a host \
