@@ -33,6 +33,15 @@ shoal run -d --init --name quiet busybox sh -c 'echo started; exec sleep 999'
 head -c 20000000 /dev/urandom >"$LAB/data"
 prints 1 logins
 
+# Commands that start at once make one login. Another $HOME shares none with those above.
+started=()
+for _ in $(seq 8); do
+    HOME=$LAB shoal -H ssh://root@m1 node ls >/dev/null &
+    started+=($!)
+done
+for pid in "${started[@]}"; do wait "$pid"; done
+prints 2 logins
+
 for host in ssh://root@m1 ssh://old@m1; do
     # The end of the input arrives, and the output goes on after it.
     shoal -H $host exec -i quiet sh -c 'cat >/tmp/data; cat /tmp/data' <"$LAB/data" >"$LAB/echo"

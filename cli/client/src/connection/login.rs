@@ -8,12 +8,14 @@ use nix::sys::signal::{SigSet, Signal};
 use sha2::{Digest as _, Sha256};
 use shoal_model::error::printable;
 use std::ffi::OsStr;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
+use tokio::time::Instant;
 
 /// The exit code of `ssh` for its own errors.
 const EXIT_SSH: i32 = 255;
@@ -24,6 +26,9 @@ pub(crate) const LOGIN_PAUSE: Duration = Duration::from_secs(7);
 /// Longer than the 30 s in which `ufw limit` counts, so that no pace of commands adds up.
 const PERSIST_SECONDS: u32 = 35;
 const PERSIST_VARIABLE: &str = "SHOAL_SSH_PERSIST";
+/// Enough for a login over a far line. Another command that takes longer may be waiting for its user, or be stopped.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
+const TURN_POLL_PERIOD: Duration = Duration::from_millis(10);
 /// Only the end of a longer output is kept.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Enough for the whole warning about a changed host key.
@@ -64,6 +69,24 @@ impl Login {
         let mut ssh = self.ssh();
         ssh.args(&self.place).arg(line);
         ssh
+    }
+
+    /// Lets one of the commands that start together log in, and holds the others back until they can share that login.
+    /// The one gets a lock, which it keeps until its session has begun. The others wait for [`TURN_WAIT_MAX`] at most.
+    pub(super) async fn take_turn(&self) -> Option<File> {
+        let machine = hex::encode(&Sha256::digest(self.place.join(" ").as_bytes())[..8]);
+        let path = control_path()?.replace("%C", &format!("{machine}.lock"));
+        let lock = File::create(path).ok()?;
+        if lock.try_lock().is_ok() {
+            return Some(lock);
+        }
+        let end = Instant::now() + TURN_WAIT_MAX;
+        while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
+            && Instant::now() < end
+        {
+            tokio::time::sleep(TURN_POLL_PERIOD).await;
+        }
+        None
     }
 
     /// Makes the next command log in anew. What runs already goes on. Returns whether there was a login.

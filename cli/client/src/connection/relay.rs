@@ -165,6 +165,9 @@ impl State {
 
 impl Remote {
     async fn start(self, slot: Slot, plain_sessions: Weak<()>) -> Result<Session, Failure> {
+        // A plain session that is open shows that the login stands.
+        let is_logged_in = plain_sessions.strong_count() > 1;
+        let _turn = if is_logged_in { None } else { self.login.take_turn().await };
         let (answer, stream, process) = match self.greet().await {
             // A login keeps the groups that its user had, and an earlier command may have made it.
             Err(failure) if failure.text.contains(DENIED) && self.login.retire() => {
