@@ -46,6 +46,11 @@ deployments() {
     has 'stuck_stuck.1' cat said
     read -r trips _ <figures
     [ "$trips" -le 6 ]
+
+    # A script must not take an interrupted wait for a release.
+    local code=0
+    timeout --preserve-status --signal INT 2 "$SHOAL" stack deploy -c compose.yaml interrupted || code=$?
+    [ "$code" = 130 ]
 }
 
 # `built` checks that the image has exactly the files of the context.

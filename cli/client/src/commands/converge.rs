@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, INTERRUPTED, Result};
 use crate::wait::{Changes, Look, goes_on, retry, wait_until};
 use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use std::collections::BTreeSet;
@@ -20,10 +20,15 @@ pub(crate) enum Goal {
 
 /// Waits until the service has converged, or the user does not want to wait any longer: the service goes on then.
 pub(crate) async fn wait(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
-    until_interrupted(wait_on(client, service, goal, quiet), &format!("svc ps {service}")).await
+    let command = format!("svc ps {service}");
+    match until_interrupted(wait_on(client, service, goal, quiet), &command).await {
+        // Docker's commands about one service succeed then.
+        Err(CliError::Exit(INTERRUPTED)) => Ok(()),
+        ended => ended,
+    }
 }
 
-/// Ctrl-C only ends the waiting. `command` shows the user how the work goes on.
+/// Ctrl-C only ends the waiting, with [`INTERRUPTED`], because the outcome is open. `command` shows the user how the work goes on.
 pub(super) async fn until_interrupted(
     waiting: impl Future<Output = Result<()>>,
     command: &str,
@@ -33,7 +38,7 @@ pub(super) async fn until_interrupted(
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.map_err(CliError::io("handle signals"))?;
             eprintln!("\nOperation continuing in background.\nUse `shoal {command}` to check progress.");
-            Ok(())
+            Err(CliError::Exit(INTERRUPTED))
         }
         ended = waiting => ended,
     }
