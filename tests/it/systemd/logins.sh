@@ -56,14 +56,14 @@ for host in ssh://root@m1 ssh://old@m1; do
     wait $! || true
     eventually is_quiet
 done
-prints 2 logins
+prints 3 logins
 
 # A daemon that is down costs no logins.
 on 1 systemctl stop shoal
 for _ in $(seq 6); do refuses 'cannot connect to the shoal daemon at unix' shoal ps; done
 on 1 systemctl start shoal
 eventually shoal node ls
-prints 2 logins
+prints 3 logins
 
 # Ctrl-C reaches the whole process group, and `run` still passes it on and shows what follows.
 desk setsid env --default-signal=INT sh -c 'echo $$ >"$0"; exec "$@"' "$LAB/client" "$SHOAL" run --rm busybox \

@@ -210,7 +210,7 @@ impl Managers {
     }
 
     /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was not reached.
-    pub(crate) fn explain(&self, mut error: CliError) -> CliError {
+    fn explain(&self, mut error: CliError) -> CliError {
         if let (CliError::Connect { cause, .. }, Some(way_out)) = (&mut error, self.way_out()) {
             cause.push('\n');
             cause.push_str(&way_out);
