@@ -5,6 +5,7 @@
 
 use super::binary::{Binaries, Binary};
 use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
+use super::docker;
 use super::health::{Baseline, quorum_loss};
 use super::progress::{describe, failure};
 use super::remote::{DAEMON_PID, Machine};
@@ -98,6 +99,9 @@ impl<'a> Turn<'a> {
         cluster.leave_entrance(node).await?;
         let Err(error) = self.switch(cluster, baseline, monitor, key.as_ref()).await else {
             machine.run("remove the old binary", "rm -f $shoal.previous").await?;
+            if node.manager_status.is_some() {
+                docker::provide(machine).await;
+            }
             machine.say("upgraded");
             return if had_failed { Ok(()) } else { cluster.await_return(node).await };
         };
