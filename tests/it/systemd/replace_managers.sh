@@ -42,7 +42,7 @@ said=$(shoal machine replace --node-is-off m1 root@m4 2>&1) || fail "$said"
 says 'm1 is replaced by m4 at root@m4, a manager' echo "$said"
 says 'erase the old machine of .m1.' echo "$said"
 prints 'm2 m3 m4' managers
-says '^ssh://(root@m2|admin@m3)$' shoal context inspect --format '{{.Endpoints.docker.Host}}'
+prints ssh://root@m4 shoal context inspect --format '{{.Endpoints.docker.Host}}'
 prints 'map[data:yes shoal.ssh:root@m4]' shoal node inspect --format '{{.Spec.Labels}}' m4
 
 refuses 'this machine is still the node' shoal machine replace m2 admin@m2

@@ -155,7 +155,7 @@ async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
 
 /// If the context's own machine is the node `leaving`, gives it the address of the manager that answers `cluster`. It
 /// keeps its address if another node has taken that over.
-async fn lead_context_here(cluster: &Cluster, leaving: &str) -> Result<()> {
+pub(super) async fn lead_context_here(cluster: &Cluster, leaving: &str) -> Result<()> {
     let context = &cluster.client.context;
     let (Some(ssh), Ok(stored)) = (&cluster.ssh, Context::load(context)) else { return Ok(()) };
     let roster = Roster::load(context, &stored.endpoint().host);

@@ -8,7 +8,7 @@ use super::cluster::{Cluster, name};
 use super::health::await_services;
 use super::progress::{describe, failure, say, wait_for};
 use super::remote::Machine;
-use super::remove::{demote, remove_one, remove_record};
+use super::remove::{demote, lead_context_here, remove_one, remove_record};
 use crate::args::GlobalFlags;
 use crate::args::cluster::Role;
 use crate::args::machine::{RemoveArgs, ReplaceArgs};
@@ -198,6 +198,7 @@ impl Job<'_> {
         self.hand_over_visitors(cluster, &new).await?;
         self.rescue_volumes(cluster, Some(&new)).await?;
         let left = ask_plan(cluster, old).await?;
+        self.hand_over_context(cluster, &new).await?;
         self.remove_old(cluster, &left).await?;
         Ok((new, left))
     }
@@ -276,6 +277,18 @@ impl Job<'_> {
             say(&name(new), text);
         }
         Ok(())
+    }
+
+    /// A context that names the old machine gets the new one, because commands about one machine go there. If that is
+    /// no manager that answers, the removal chooses another.
+    async fn hand_over_context(&self, cluster: &Cluster, new: &Node) -> Result<()> {
+        if cluster.ssh.is_none() || new.spec.role != Some(NodeRole::Manager) {
+            return Ok(());
+        }
+        match Cluster::through(&cluster.client, self.machine.destination()).await {
+            Ok(next) if next.node_id == new.id => lead_context_here(&next, &self.old.id).await,
+            _ => Ok(()),
+        }
     }
 
     /// A machine that answers is emptied and uninstalled. Of a dead one only the record goes.
