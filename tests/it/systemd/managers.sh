@@ -68,6 +68,7 @@ says 'instead of .m1.' shoal service ls
 
 on 1 shoal leave --force
 says 'instead of .m1. .*: it is in no cluster' shoal service ls
+refuses 'leads to one that has other managers' shoal machine init root@m1
 
 # Neither a read nor a change goes to another cluster at the same address.
 on 1 nft delete table inet cut

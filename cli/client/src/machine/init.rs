@@ -59,6 +59,7 @@ impl Plan<'_> {
         }
         let client = machine.client()?;
         if !self.is_founded(&machine).await? {
+            self.check_context_is_spare()?;
             if !self.is_saved {
                 let endpoint = Endpoint { host: self.destination.url(), tls: None };
                 Context::new(self.context, &endpoint)?.save_as(self.context)?;
@@ -82,6 +83,22 @@ impl Plan<'_> {
             return Ok(None);
         }
         Ok(docker::provide(&machine).await)
+    }
+
+    /// A context that knows managers on other machines leads to a cluster that may outlive this one.
+    fn check_context_is_spare(&self) -> Result<()> {
+        let Self { destination, context, .. } = self;
+        let roster = Roster::load(context, &destination.url());
+        let others = Vec::from_iter(roster.others().map(|entry| format!("`{}`", entry.name)));
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::Refused(format!(
+            "no cluster was created: the context `{context}` leads to one that has other managers ({})\n\
+             To bring the machine back into it, run `shoal --context {context} machine replace NODE {destination}`.\n\
+             For a new, empty cluster, choose another context with --name, or first run `shoal context rm --force {context}`.",
+            others.join(", ")
+        )))
     }
 
     async fn is_founded(&self, machine: &Machine) -> Result<bool> {
