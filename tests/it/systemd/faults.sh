@@ -66,6 +66,7 @@ rm "$LAB/break"
 install_shoal 2 >/dev/null
 on 2 shoal init >/dev/null
 refuses 'already part of another cluster' add
+grep -q 'choose its context' <<<"$output"
 on 2 shoal leave --force
 
 # The cluster has no network yet, but the blocked port is found.

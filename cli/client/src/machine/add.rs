@@ -138,10 +138,13 @@ async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
         return Ok(None);
     }
     let node = cluster.nodes().await?.into_iter().find(|node| node.id == info.node_id);
+    let role = if info.control_available { "manager" } else { "worker" };
     node.map(Some).ok_or_else(|| {
         CliError::Refused(format!(
-            "it is already part of another cluster, or was removed from this one: take it out with \
-             `shoal --host {} leave --force`, which keeps its volumes\n{}",
+            "it is already part of another cluster, as a {role}, or was removed from this one\n\
+             If you meant that cluster, choose its context: see `shoal context ls`.\n\
+             Only if that cluster can do without it, take it out with `shoal --host {} leave --force`, \
+             which keeps its volumes.\n{}",
             machine.destination().url(),
             info.error
         ))
