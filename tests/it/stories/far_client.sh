@@ -49,7 +49,7 @@ deployments() {
 
     # A script must not take an interrupted wait for a release.
     local code=0
-    timeout --preserve-status --signal INT 2 "$SHOAL" stack deploy -c compose.yaml interrupted || code=$?
+    timeout --preserve-status --signal INT 2 "$SHOAL" --host "$DOCKER_HOST" stack deploy -c compose.yaml interrupted || code=$?
     [ "$code" = 130 ]
 }
 
