@@ -40,7 +40,7 @@ unpack_kernel() {
     modules=$(echo "$part"/lib/modules/*)
     rm -rf "${part:?}/usr" "$modules/kernel/sound"
     find "$modules/kernel/drivers" -type f -regextype egrep \
-        ! -regex '.*/drivers/((block|virtio|net|net/wireguard)/[^/]*|char/hw_random/.*)' -delete
+        ! -regex '.*/drivers/((block|virtio|net|net/vxlan|net/wireguard)/[^/]*|char/hw_random/.*)' -delete
     depmod -b "$part" "${modules##*/}"
 }
 
