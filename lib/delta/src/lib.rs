@@ -2,7 +2,7 @@
 //!
 //! The sender cuts the stream into chunks at places that the content chooses (FastCDC), so an insertion changes only the
 //! chunks around it. The receiver keeps the last stream as a [`Base`], and tells the fingerprints of its chunks. The
-//! [`Encoder`] names the chunks that the base has, and sends the others. [`apply`] puts the stream together, as a file
+//! [`Encoder`] names the chunks that the base has, and sends the others. [`apply()`] puts the stream together, as a file
 //! that can be the next base.
 //!
 //! # Invariants
