@@ -15,6 +15,8 @@ nodes_of() { shoal svc ps --filter desired-state=running --format '{{.Node}}' "$
 switch_on() {
     local in_switch=(nsenter --net="$SHOAL_PLAYGROUND/netns/switch")
     shoal playground up --managers 1 --workers 0 >/dev/null
+    # A busy guest is silent for longer than the usual limit of a node.
+    shoal swarm update --dispatcher-heartbeat 10s >/dev/null
     "${in_switch[@]}" ip tuntap add guest mode tap
     "${in_switch[@]}" ip link set guest master br0 up
     mkdir "$SHOAL_PLAYGROUND/hosts/arm"
@@ -48,7 +50,8 @@ manifest() {
 
 the_guest_joins() {
     soon prints aarch64 on_arm info --format '{{.Architecture}}'
-    on_arm join --token "$(shoal join-token --quiet worker)" 10.99.0.1
+    # The first handshakes can miss their deadline, while QEMU translates the code.
+    soon on_arm join --token "$(shoal join-token --quiet worker)" 10.99.0.1
     soon prints 'ready aarch64' shoal node inspect --format '{{.Status.State}} {{.Description.Platform.Architecture}}' arm
 }
 
@@ -83,6 +86,7 @@ each_platform_is_built_on_a_node_of_its_kind() {
     mkdir context
     printf 'FROM both\nRUN uname -m >/www/built\n' >context/Dockerfile
     shoal node update --label-add shoal.builder=true arm
+    shoal image push --cluster both
     shoal build --platform linux/amd64,linux/arm64 --tag built context
     shoal svc create -d --name everywhere --init --mode global --publish mode=host,published=8080,target=80 built httpd -f -h /www
     soon prints x86_64 visit manager1 http://10.99.0.1:8080/built
