@@ -301,6 +301,25 @@ fn root_a_deleted_namespace_leaves_no_link_and_no_mount() {
 }
 
 #[test]
+fn root_retiring_a_namespace_spares_the_next_one_of_its_name() {
+    in_own_namespaces(async |fixture| {
+        let path = fixture.netns("web");
+        for (earlier, is_swept) in [("never made", false), ("there", false), ("swept", true)] {
+            fixture.net.retire_netns(&path);
+            if is_swept {
+                fixture.net.delete_netns(&path).await.unwrap();
+            }
+            fixture.net.create_netns(&path).await.unwrap();
+            fixture.net.delete_retired().await.unwrap();
+            assert!(path.exists(), "the earlier namespace was {earlier}");
+        }
+        fixture.net.retire_netns(&path);
+        fixture.net.delete_retired().await.unwrap();
+        assert!(!path.exists());
+    });
+}
+
+#[test]
 fn root_the_machines_networks_are_its_routes_without_the_default_and_the_overlays() {
     in_own_namespaces(async |fixture| {
         let own = fixture.bridge.name.split('-').next().unwrap();

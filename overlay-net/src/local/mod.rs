@@ -159,16 +159,9 @@ impl LocalNet {
     pub async fn create_netns(&self, path: &Path) -> Result<(), LocalNetError> {
         if path.exists() {
             // The name may still belong to a retired namespace, if its container is started again.
-            let _clearing = self.clearing.lock().await;
-            self.forget_retired(path);
-            netns::delete(path.to_owned()).await?;
+            self.delete_netns(path).await?;
         }
         netns::create(path.to_owned()).await
-    }
-
-    fn forget_retired(&self, path: &Path) {
-        let mut retired = self.retired.lock();
-        retired.retain(|other| other != path);
     }
 
     /// Unpins the namespace at `path`; its links go with its last process. Harmless if it is not there.
@@ -176,6 +169,8 @@ impl LocalNet {
     /// # Errors
     /// When it can't be unmounted.
     pub async fn delete_netns(&self, path: &Path) -> Result<(), LocalNetError> {
+        let _clearing = self.clearing.lock().await;
+        self.retired.lock().retain(|other| other != path);
         netns::delete(path.to_owned()).await
     }
 
@@ -184,6 +179,10 @@ impl LocalNet {
     /// The kernel takes tens of milliseconds to clear a namespace with links away, and a container that starts in that
     /// time would wait for it. Until then the namespace is dead, but its address still answers: do not reassign it.
     pub fn retire_netns(&self, path: &Path) {
+        // Only a name that exists is retired. Otherwise `create_netns` would not know to withdraw it.
+        if !path.exists() {
+            return;
+        }
         let mut retired = self.retired.lock();
         retired.push(path.to_owned());
         if retired.len() > 1 {
