@@ -152,6 +152,14 @@ mod serde_bytes_16 {
 
 object_id!(ClusterId);
 object_id!(CertificateId);
+object_id!(
+    /// A provider of OpenID Connect.
+    ProviderId
+);
+object_id!(
+    /// A token that a provider has signed.
+    SpentTokenId
+);
 object_id!(ReceiverId);
 object_id!(SilenceId);
 object_id!(DnsNameId);

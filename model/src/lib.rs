@@ -38,6 +38,7 @@
 //!   template against that budget.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod alert;
 mod author;
 pub mod automation;

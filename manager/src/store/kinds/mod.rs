@@ -10,6 +10,7 @@ mod entrance;
 mod lease;
 mod network;
 mod node;
+mod provider;
 mod secret;
 mod service;
 mod stack;

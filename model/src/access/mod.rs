@@ -1,0 +1,3 @@
+//! Who may log in, and what each may do.
+
+pub mod oidc;
