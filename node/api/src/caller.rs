@@ -2,18 +2,22 @@
 
 use crate::error::{ApiError, ApiResult};
 use http::{HeaderValue, StatusCode};
+use shoal_model::CredentialId;
 use shoal_model::TaskId;
+use shoal_model::access::{Access, Actor, Authenticated, Role};
+use shoal_model::rpc::RpcError;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a route needs, and what a caller has. Each permission includes those before it.
+/// What a route needs, and what a caller's socket or session allows, whatever its role. Each permission includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Permission {
     /// Lists and inspections, without anything that may hold a password.
     Read,
     /// Also environments, command lines, logs, files, tokens, and requests that make the daemon contact a registry.
     ReadSensitive,
-    /// Everything. This equals root access to every node.
+    /// Everything. For an admin this equals root access to every node.
     Write,
 }
 
@@ -26,6 +30,60 @@ impl Permission {
             Self::Write => "write",
         }
     }
+
+    /// For a route that only admins may use. That is the right choice unless somebody has read its whole handler.
+    pub(crate) const fn admin(self) -> Needs {
+        Needs { permission: self, audience: Audience::Role(Role::Admin) }
+    }
+
+    /// For a route that the deployer of any stack may use. Whether the object is that deployer's is decided later.
+    pub(crate) const fn deployer(self) -> Needs {
+        Needs { permission: self, audience: Audience::Role(Role::Deployer) }
+    }
+
+    /// For a route that the viewer of any stack may use. Its answer must hold only what that viewer may see.
+    pub(crate) const fn viewer(self) -> Needs {
+        Needs { permission: self, audience: Audience::Role(Role::Viewer) }
+    }
+
+    /// For a route that needs a login, but no grant.
+    pub(crate) const fn logged_in(self) -> Needs {
+        Needs { permission: self, audience: Audience::LoggedIn }
+    }
+
+    /// For a route by which somebody logs in, and which therefore answers without a login.
+    pub(crate) const fn stranger(self) -> Needs {
+        Needs { permission: self, audience: Audience::Strangers }
+    }
+}
+
+/// Who may use a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    Strangers,
+    LoggedIn,
+    /// Whoever has at least this role in some stack.
+    Role(Role),
+}
+
+impl Audience {
+    /// The word in the reference.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Strangers => "no login",
+            Self::LoggedIn => "any login",
+            Self::Role(Role::Viewer) => "viewer",
+            Self::Role(Role::Deployer) => "deployer",
+            Self::Role(Role::Admin) => "admin",
+        }
+    }
+}
+
+/// What a route asks of its caller. It is written as `Write.deployer()`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Needs {
+    pub(crate) permission: Permission,
+    pub(crate) audience: Audience,
 }
 
 /// All that a manager's tunnel may reach.
@@ -36,12 +94,18 @@ pub(crate) enum Confinement {
     Builds,
 }
 
-/// The client of one connection, as its listener has authenticated it.
+/// The client of a request, as its listener has authenticated it.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     /// The user of a unix socket, or the common name of a client certificate. For a manager's tunnel, `USER@NODE`.
     pub(crate) name: Arc<str>,
     pub(crate) permission: Permission,
+    /// The caller's roles. Whoever may use one of the daemon's own sockets is root.
+    pub(crate) access: Arc<Access>,
+    /// What the caller has logged in with. Root and strangers have nothing.
+    pub(crate) credential: Option<CredentialId>,
+    /// Where a caller on the network is.
+    pub(crate) address: Option<SocketAddr>,
     /// Set for a manager's tunnel.
     pub(crate) confinement: Option<Confinement>,
     /// What the caller has given up for the present request.
@@ -49,8 +113,68 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// A caller who is root, within `permission`.
     pub(crate) fn new(name: &str, permission: Permission) -> Self {
-        Self { name: name.into(), permission, confinement: None, limit: None }
+        Self::with_access(name, permission, Arc::new(Access::root()))
+    }
+
+    /// Somebody on the network who has not logged in.
+    pub(crate) fn stranger(address: Option<SocketAddr>) -> Self {
+        let access = Arc::new(Access::stranger());
+        Self { address, ..Self::with_access("stranger", Permission::Write, access) }
+    }
+
+    /// Somebody on the network who has shown a valid credential.
+    pub(crate) fn logged_in(login: &Authenticated, address: Option<SocketAddr>) -> Self {
+        let access = Arc::clone(&login.access);
+        let caller = Self::with_access(login.access.name(), Permission::Write, access);
+        Self { credential: Some(login.credential), address, ..caller }
+    }
+
+    fn with_access(name: &str, permission: Permission, access: Arc<Access>) -> Self {
+        Self {
+            name: name.into(),
+            permission,
+            access,
+            credential: None,
+            address: None,
+            confinement: None,
+            limit: None,
+        }
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.access.is_admin()
+    }
+
+    pub(crate) fn is_stranger(&self) -> bool {
+        self.credential.is_none() && !self.is_admin()
+    }
+
+    /// The caller as the managers know it. A stranger is refused, because an actor without a credential is root.
+    pub(crate) fn actor(&self) -> ApiResult<Actor> {
+        self.require_audience(Audience::LoggedIn)?;
+        Ok(Actor { name: self.name.to_string(), credential: self.credential })
+    }
+
+    /// Refuses a caller who is not in `audience`.
+    pub(crate) fn require_audience(&self, audience: Audience) -> ApiResult<()> {
+        match audience {
+            Audience::Strangers => Ok(()),
+            Audience::LoggedIn | Audience::Role(_) if self.is_stranger() => Err(ApiError::new(
+                StatusCode::UNAUTHORIZED,
+                "this needs a login: use `shoal user login`, or set `SHOAL_TOKEN`",
+            )),
+            Audience::LoggedIn => Ok(()),
+            Audience::Role(role) => {
+                Ok(self.access.require_anywhere(role).map_err(RpcError::from)?)
+            }
+        }
+    }
+
+    /// Refuses a caller who is not an admin.
+    pub(crate) fn require_admin(&self) -> ApiResult<()> {
+        self.require_audience(Audience::Role(Role::Admin))
     }
 
     /// Applies the value of [`LIMIT_HEADER`]. It can only take rights away.

@@ -1,6 +1,6 @@
 //! The server: its connections, the version prefix, the headers of every answer.
 
-use crate::caller::{Caller, Permission};
+use crate::caller::Caller;
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
 use crate::edge::listener::{Client, Listener};
 use crate::edge::table::Table;
@@ -118,10 +118,10 @@ impl ApiServer {
             tunnels: None,
             api: Api {
                 // Each connection replaces this with its own caller.
-                caller: Caller::new("", Permission::Read),
+                caller: Caller::stranger(None),
                 builder,
                 buildkit: Arc::new(buildkit),
-                engine: options.engine,
+                engine: options.engine.into(),
                 events: options.events,
                 lifecycle: options.lifecycle,
                 control: options.control,
@@ -154,8 +154,11 @@ impl ApiServer {
     async fn run(self, stop: CancellationToken) -> OpenStreams {
         let Self { listeners, api, tunnels } = self;
         let socket = listeners.iter().find_map(|listener| listener.path.clone());
-        let open =
-            OpenStreams::new(api.engine.clone(), socket.unwrap_or_default(), api.stopping.clone());
+        let open = OpenStreams::new(
+            api.engine_unchecked().clone(),
+            socket.unwrap_or_default(),
+            api.stopping.clone(),
+        );
         let serving = Serving {
             table: Table::new(routes::table()),
             connections: Connections::new(connections_max()),
@@ -198,8 +201,7 @@ impl Serving {
     fn start(&self, (stream, caller): Client) {
         let pool = if caller.is_reader() { &self.reader_connections } else { &self.connections };
         let admitted = pool.admit();
-        let api = Api { caller, ..self.api.clone() };
-        let api = Api { engine: api.engine.on_behalf_of(&api.author()), ..api };
+        let api = self.api.for_caller(caller);
         let table = self.table.clone();
         let parking = Arc::clone(&self.parking);
         let serve = async move {
@@ -323,7 +325,7 @@ async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
     let uri = request.uri().clone();
     if let Some(confinement) = api.caller.confinement {
         let method = request.method().clone();
-        tunnel::confine(&api.engine, confinement, &method, uri.path()).await?;
+        tunnel::confine(api.engine()?, confinement, &method, uri.path()).await?;
     }
     if CLUSTER_PATHS.contains(&uri.path().split('/').nth(1).unwrap_or_default()) {
         api.lifecycle.resumed().await;

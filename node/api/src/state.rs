@@ -1,6 +1,7 @@
 //! State shared by the server and all handlers.
 
 use crate::caller::Caller;
+use crate::error::ApiResult;
 use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
@@ -13,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Api {
     /// The client of the connection that this copy serves.
     pub(crate) caller: Caller,
-    pub(crate) engine: EngineHandle,
+    pub(crate) engine: GuardedEngine,
     pub(crate) events: NodeEvents,
     pub(crate) builder: Arc<shoal_build::Builder>,
     pub(crate) buildkit: Arc<shoal_build::buildkit::Service>,
@@ -29,7 +30,34 @@ pub(crate) struct Api {
     pub(crate) stopping: CancellationToken,
 }
 
+/// This node's engine. It knows nothing of stacks, so a handler gets it only through [`Api::engine`].
+#[derive(Clone)]
+pub(crate) struct GuardedEngine(EngineHandle);
+
+impl From<EngineHandle> for GuardedEngine {
+    fn from(engine: EngineHandle) -> Self {
+        Self(engine)
+    }
+}
+
 impl Api {
+    /// A copy that serves `caller`.
+    pub(crate) fn for_caller(&self, caller: Caller) -> Self {
+        let api = Self { caller, ..self.clone() };
+        Self { engine: api.engine.0.on_behalf_of(&api.author()).into(), ..api }
+    }
+
+    /// This node's engine, if the caller is an admin.
+    pub(crate) fn engine(&self) -> ApiResult<&EngineHandle> {
+        self.caller.require_admin()?;
+        Ok(&self.engine.0)
+    }
+
+    /// This node's engine, for any caller. The code that uses it must itself keep the caller to what it may see and do.
+    pub(crate) const fn engine_unchecked(&self) -> &EngineHandle {
+        &self.engine.0
+    }
+
     /// The caller as events name them: `USER@NODE`.
     pub(crate) fn author(&self) -> String {
         match self.caller.confinement {

@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 use shoal_wire::v1::Error;
 
 const INTRODUCTION: &str = "What Shoal offers beyond Docker's Engine API, on the same sockets. \
-    `x-permission` names the permission that a route needs. The read-only socket has `read`.";
+    `x-permission` names the permission that a route needs. The read-only socket has `read`. \
+    `x-role` names the least role.";
 
 /// The OpenAPI 3.1 document.
 pub(crate) fn document(routes: &[Route]) -> Value {
@@ -35,7 +36,7 @@ pub(crate) fn document(routes: &[Route]) -> Value {
     ])
 }
 
-/// The rows of a Markdown table: each route with its permission.
+/// The rows of a Markdown table: each route with its permission and its least role.
 #[cfg(test)]
 pub(crate) fn permissions(routes: &[Route]) -> String {
     let mut routes: Vec<_> = routes.iter().collect();
@@ -43,7 +44,8 @@ pub(crate) fn permissions(routes: &[Route]) -> String {
     let row = |route: &&Route| {
         let method = route.method.as_ref().map_or("*", |method| method.as_str());
         let mark = if route.is_secret { " (secret)" } else { "" };
-        format!("| `{method} {}` | {}{mark} |\n", route.path, route.permission.as_str())
+        let (permission, role) = (route.needs.permission.as_str(), route.needs.audience.as_str());
+        format!("| `{method} {}` | {permission}{mark} | {role} |\n", route.path)
     };
     routes.iter().map(row).collect()
 }
@@ -64,7 +66,8 @@ fn operation(
     let mut out = vec![
         ("operationId", id.into()),
         ("summary", operation.summary.into()),
-        ("x-permission", route.permission.as_str().into()),
+        ("x-permission", route.needs.permission.as_str().into()),
+        ("x-role", route.needs.audience.as_str().into()),
         ("parameters", parameters(description, requests).into()),
         ("responses", object([(status.as_str(), success), ("default", failure)])),
     ];

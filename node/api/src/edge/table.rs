@@ -1,8 +1,8 @@
 //! The rows of the route table, and the router that enforces their permissions.
 //!
-//! A handler can be reached only through a [`Route`], and every constructor of one takes a [`Permission`].
+//! A handler can be reached only through a [`Route`], and every constructor of one takes its [`Needs`]: a permission, and who may use it.
 
-use crate::caller::Permission;
+use crate::caller::Needs;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::Router;
@@ -28,7 +28,7 @@ pub(crate) struct Route {
     pub(super) method: Option<Method>,
     /// Without the version prefix, in axum's syntax.
     pub(super) path: String,
-    pub(super) permission: Permission,
+    pub(super) needs: Needs,
     pub(super) is_secret: bool,
     /// Set for the routes of `/shoal/v1`.
     pub(super) description: Option<Description>,
@@ -61,60 +61,56 @@ pub(super) struct Description {
 pub(crate) fn on<T>(
     method: Option<Method>,
     path: &str,
-    permission: Permission,
+    needs: Needs,
     handler: impl Handler<T, Api>,
 ) -> Route {
     let answer: Arc<Answer> =
         Arc::new(move |request, api| Box::pin(handler.clone().call(request, api)));
     let target = Target::Http(answer);
-    Route { method, path: path.to_owned(), permission, is_secret: false, description: None, target }
+    Route { method, path: path.to_owned(), needs, is_secret: false, description: None, target }
 }
 
 /// Also answers `HEAD`, unless that has a row of its own.
-pub(crate) fn get<T>(path: &str, permission: Permission, handler: impl Handler<T, Api>) -> Route {
-    on(Some(Method::GET), path, permission, handler)
+pub(crate) fn get<T>(path: &str, needs: Needs, handler: impl Handler<T, Api>) -> Route {
+    on(Some(Method::GET), path, needs, handler)
 }
 
-pub(crate) fn post<T>(path: &str, permission: Permission, handler: impl Handler<T, Api>) -> Route {
-    on(Some(Method::POST), path, permission, handler)
+pub(crate) fn post<T>(path: &str, needs: Needs, handler: impl Handler<T, Api>) -> Route {
+    on(Some(Method::POST), path, needs, handler)
 }
 
-pub(crate) fn delete<T>(
-    path: &str,
-    permission: Permission,
-    handler: impl Handler<T, Api>,
-) -> Route {
-    on(Some(Method::DELETE), path, permission, handler)
+pub(crate) fn delete<T>(path: &str, needs: Needs, handler: impl Handler<T, Api>) -> Route {
+    on(Some(Method::DELETE), path, needs, handler)
 }
 
 /// The row for all gRPC calls on a connection that speaks HTTP/2 from its first byte.
-pub(crate) fn grpc(permission: Permission, serve: ServeGrpc) -> Route {
+pub(crate) fn grpc(needs: Needs, serve: ServeGrpc) -> Route {
     let path = "gRPC".to_owned();
     let target = Target::Grpc(serve);
-    Route { method: None, path, permission, is_secret: false, description: None, target }
+    Route { method: None, path, needs, is_secret: false, description: None, target }
 }
 
 /// All routes, ready to serve.
 #[derive(Clone)]
 pub(crate) struct Table {
     router: Router,
-    grpc: Option<(Permission, ServeGrpc)>,
+    grpc: Option<(Needs, ServeGrpc)>,
 }
 
 impl Table {
     pub(crate) fn new(routes: Vec<Route>) -> Self {
         let mut router = Router::new();
         let mut grpc = None;
-        for Route { method, path, permission, is_secret, target, .. } in routes {
+        for Route { method, path, needs, is_secret, target, .. } in routes {
             let answer = match target {
                 Target::Http(answer) => answer,
                 Target::Grpc(serve) => {
-                    grpc = Some((permission, serve));
+                    grpc = Some((needs, serve));
                     continue;
                 }
             };
             let checked =
-                move |request: Request| check(permission, is_secret, Arc::clone(&answer), request);
+                move |request: Request| check(needs, is_secret, Arc::clone(&answer), request);
             let methods = match method.and_then(|method| MethodFilter::try_from(method).ok()) {
                 Some(filter) => routing::on(filter, checked),
                 None => routing::any(checked),
@@ -151,14 +147,16 @@ impl Table {
         api: Api,
         connection: Box<dyn Connection>,
     ) -> Option<BoxFuture<'static, ()>> {
-        let (permission, serve) = self.grpc?;
-        let is_allowed = api.caller.permission >= permission && api.caller.confinement.is_none();
+        let (needs, serve) = self.grpc?;
+        let is_allowed = api.caller.permission >= needs.permission
+            && api.caller.require_audience(needs.audience).is_ok()
+            && api.caller.confinement.is_none();
         is_allowed.then(|| serve(api, connection))
     }
 }
 
 async fn check(
-    needed: Permission,
+    needs: Needs,
     is_secret: bool,
     answer: Arc<Answer>,
     mut request: Request,
@@ -166,7 +164,8 @@ async fn check(
     let api = request.extensions_mut().remove::<Api>();
     let api = api.ok_or_else(|| ApiError::internal("the request has no caller"))?;
     let what = format!("{} {}", request.method(), request.uri().path());
-    api.caller.require(needed, &what)?;
+    api.caller.require_audience(needs.audience)?;
+    api.caller.require(needs.permission, &what)?;
     if is_secret {
         api.caller.require_secrets(&what)?;
     }

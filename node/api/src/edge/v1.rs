@@ -2,7 +2,7 @@
 
 use super::table::{Description, Route, on};
 use crate::body::{Dialect, Typed};
-use crate::caller::Permission;
+use crate::caller::Needs;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::read_json;
@@ -28,7 +28,7 @@ pub(crate) struct V1<Query = (), Body = ()> {
 /// A row whose handler takes and returns the endpoint's types.
 pub(crate) fn v1<A, Q, B, F>(
     endpoint: &Endpoint<A, Q, B>,
-    permission: Permission,
+    needs: Needs,
     handler: fn(Api, V1<Q, B>) -> F,
 ) -> Route
 where
@@ -46,13 +46,13 @@ where
         }
         Ok((status, Json(answer)).into_response())
     };
-    v1_raw(endpoint, permission, typed)
+    v1_raw(endpoint, needs, typed)
 }
 
 /// A row whose handler reads the request or writes the answer itself, as a stream or an upgrade must.
 pub(crate) fn v1_raw<A: JsonSchema, Q: JsonSchema, B: JsonSchema, T>(
     endpoint: &Endpoint<A, Q, B>,
-    permission: Permission,
+    needs: Needs,
     handler: impl Handler<T, Api>,
 ) -> Route {
     let operation = endpoint.operation;
@@ -62,7 +62,7 @@ pub(crate) fn v1_raw<A: JsonSchema, Q: JsonSchema, B: JsonSchema, T>(
         wire::Method::Put => Method::PUT,
         wire::Method::Delete => Method::DELETE,
     };
-    let mut route = on(Some(method), &format!("{PREFIX}{}", operation.path), permission, handler);
+    let mut route = on(Some(method), &format!("{PREFIX}{}", operation.path), needs, handler);
     route.description = Some(Description {
         operation,
         query: |generator| (!is_unit::<Q>()).then(|| Q::json_schema(generator)),

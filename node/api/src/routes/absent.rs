@@ -12,10 +12,10 @@ pub(super) const UNMANAGED_PLUGINS: &str = "managed plugins and CSI are not supp
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/plugins", Read, || async { Json([(); 0]) }),
-        on(None, "/plugins/{*rest}", Read, plugin),
-        on(None, "/containers/{id}/checkpoints", Read, checkpoint),
-        on(None, "/containers/{id}/checkpoints/{name}", Read, checkpoint),
+        get("/plugins", Read.admin(), || async { Json([(); 0]) }),
+        on(None, "/plugins/{*rest}", Read.admin(), plugin),
+        on(None, "/containers/{id}/checkpoints", Read.admin(), checkpoint),
+        on(None, "/containers/{id}/checkpoints/{name}", Read.admin(), checkpoint),
     ]
 }
 

@@ -30,13 +30,13 @@ const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // The host name of a receiver may be all that protects it.
-        v1(&wire::RECEIVERS, ReadSensitive, receivers),
-        v1(&wire::ADD_RECEIVER, Write, add_receiver).secret(),
-        v1(&wire::REMOVE_RECEIVER, Write, remove_receiver),
-        v1(&wire::TEST_RECEIVER, Write, test_receiver),
-        v1(&wire::SILENCES, Read, silences),
-        v1(&wire::ADD_SILENCE, Write, add_silence),
-        v1(&wire::REMOVE_SILENCE, Write, remove_silence),
+        v1(&wire::RECEIVERS, ReadSensitive.admin(), receivers),
+        v1(&wire::ADD_RECEIVER, Write.admin(), add_receiver).secret(),
+        v1(&wire::REMOVE_RECEIVER, Write.admin(), remove_receiver),
+        v1(&wire::TEST_RECEIVER, Write.admin(), test_receiver),
+        v1(&wire::SILENCES, Read.admin(), silences),
+        v1(&wire::ADD_SILENCE, Write.admin(), add_silence),
+        v1(&wire::REMOVE_SILENCE, Write.admin(), remove_silence),
     ]
 }
 

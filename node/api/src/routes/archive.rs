@@ -22,12 +22,17 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // The size of a mounted secret is in the answer.
-        on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat)
-            .secret(),
-        get("/containers/{id}/archive", ReadSensitive, archive_get).secret(),
-        on(Some(http::Method::PUT), "/containers/{id}/archive", Write, archive_put),
-        get("/containers/{id}/changes", ReadSensitive, changes),
-        get("/containers/{id}/export", ReadSensitive, export).secret(),
+        on(
+            Some(http::Method::HEAD),
+            "/containers/{id}/archive",
+            ReadSensitive.admin(),
+            archive_stat,
+        )
+        .secret(),
+        get("/containers/{id}/archive", ReadSensitive.admin(), archive_get).secret(),
+        on(Some(http::Method::PUT), "/containers/{id}/archive", Write.admin(), archive_put),
+        get("/containers/{id}/changes", ReadSensitive.admin(), changes),
+        get("/containers/{id}/export", ReadSensitive.admin(), export).secret(),
     ]
 }
 
@@ -36,21 +41,21 @@ fn path(params: &Params) -> ApiResult<&str> {
 }
 
 async fn archive_stat(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let stat = api.engine.archive_stat(&id, path(&params)?).await?;
+    let stat = api.engine()?.archive_stat(&id, path(&params)?).await?;
     Ok(([(PATH_STAT, stat_header(&stat)?)], StatusCode::OK).into_response())
 }
 
 async fn archive_get(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let (stat, tar) = api.engine.archive_get(&id, path(&params)?).await?;
+    let (stat, tar) = api.engine()?.archive_get(&id, path(&params)?).await?;
     Ok(([(PATH_STAT, stat_header(&stat)?)], tar_response(tar)).into_response())
 }
 
 async fn export(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    Ok(tar_response(api.engine.export(&id).await?))
+    Ok(tar_response(api.engine()?.export(&id).await?))
 }
 
 async fn changes(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let changes = api.engine.diff(&id).await?;
+    let changes = api.engine()?.diff(&id).await?;
     let rows = changes.into_iter().map(|(path, change)| wire::Change { path, kind: change as u8 });
     Ok(Json(non_empty(Vec::from_iter(rows))).into_response())
 }
@@ -65,7 +70,7 @@ async fn archive_put(
         no_overwrite_dir_non_dir: params.flag("noOverwriteDirNonDir"),
         copy_uid_gid: params.flag("copyUIDGID"),
     };
-    api.engine.archive_put(&id, path(&params)?, body_reader(request), options).await?;
+    api.engine()?.archive_put(&id, path(&params)?, body_reader(request), options).await?;
     Ok(StatusCode::OK.into_response())
 }
 

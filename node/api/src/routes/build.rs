@@ -51,11 +51,11 @@ const EVENTS_MAX: usize = 64;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/build", Write, build),
-        post("/build/cancel", Write, cancel),
-        post("/build/prune", Write, prune),
+        post("/build", Write.admin(), build),
+        post("/build/cancel", Write.admin(), cancel),
+        post("/build/prune", Write.admin(), prune),
         // Fingerprints can confirm a guess about the files.
-        v1_raw(&KEPT_CONTEXT, Write, kept_context),
+        v1_raw(&KEPT_CONTEXT, Write.admin(), kept_context),
     ]
 }
 
@@ -199,7 +199,7 @@ impl Work {
                 api.builder.run(build, sink, &job.cancel).await
             };
             let built = built.await.map_err(failure)?;
-            let exported = export(&api.engine, &job, session.as_ref(), &built).await;
+            let exported = export(api.engine_unchecked(), &job, session.as_ref(), &built).await;
             exported.map(|_| built.image.id).map_err(|status| (status.message, 1))
         });
         let mut shown = 0;
@@ -238,7 +238,8 @@ impl Work {
                 let built =
                     solve::build(&api.buildkit, &job, solve::prepare(&job, receiving).await?)
                         .await?;
-                let response = export(&api.engine, &job, session.as_ref(), &built).await?;
+                let response =
+                    export(api.engine_unchecked(), &job, session.as_ref(), &built).await?;
                 Ok::<_, Status>((built.image.id, response))
             };
             let outcome = outcome.await;
@@ -410,7 +411,7 @@ pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<Cac
     let select = selection(params)?;
     let keep_bytes = bytes_to_keep(api, params).await?;
     let removed = api.builder.prune(PruneOptions { select: &select, keep_bytes }).await?;
-    api.engine.emit_prune_event(EventType::Builder, own_bytes(&removed)).await;
+    api.engine_unchecked().emit_prune_event(EventType::Builder, own_bytes(&removed)).await;
     Ok(removed)
 }
 
@@ -454,7 +455,7 @@ async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
     let bytes = |name| params.number::<u64>(name).map(|bytes| bytes.filter(|bytes| *bytes > 0));
     let mut most = bytes("max-used-space")?;
     if let Some(wanted) = bytes("min-free-space")? {
-        let disk = nix::sys::statvfs::statvfs(&api.engine.options().data_root);
+        let disk = nix::sys::statvfs::statvfs(&api.engine_unchecked().options().data_root);
         let disk = disk
             .map_err(|err| ApiError::internal(format!("failed to read the free space: {err}")))?;
         let own = own_bytes(&api.builder.usage().await?);

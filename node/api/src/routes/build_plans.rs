@@ -24,7 +24,7 @@ const PART_NAME: &str = "shoal-build-part";
 const HOLDER: &str = "a build";
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&PLAN_BUILDS, Write, plan), v1(&COMBINE, Write, combine)]
+    vec![v1(&PLAN_BUILDS, Write.admin(), plan), v1(&COMBINE, Write.admin(), combine)]
 }
 
 async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire::BuildPlan>> {
@@ -99,10 +99,14 @@ async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
     for manifest in manifests {
         let name = part_name.with_digest(manifest).familiar();
         // A part that was here before has no such name, and is left alone.
-        if api.engine.image_inspect(&name).is_ok_and(|part| part.repo_digests.contains(&name)) {
+        if api
+            .engine_unchecked()
+            .image_inspect(&name)
+            .is_ok_and(|part| part.repo_digests.contains(&name))
+        {
             let how = Removal { keep_parents: true, ..Removal::default() };
             // Another build may still hold it. The cluster then cleans it up later.
-            drop(api.engine.image_remove(&name, how).await);
+            drop(api.engine_unchecked().image_remove(&name, how).await);
         }
     }
     combined
@@ -110,13 +114,13 @@ async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
 
 /// The image with this manifest, which is fetched if another node has it.
 async fn part(api: &Api, name: &Reference, manifest: &Digest) -> ApiResult<(Image, ImageLease)> {
-    let store = api.engine.image_store();
+    let store = api.engine_unchecked().image_store();
     if store.pinned(manifest).is_none() {
         api.images.collect_image(name.clone(), manifest.clone()).await?;
     }
     let gone = || ApiError::not_found(format!("image {manifest} was removed during the build"));
     let id = store.pinned(manifest).ok_or_else(gone)?;
-    let image = api.engine.image_inspect(&id.to_string())?;
+    let image = api.engine_unchecked().image_inspect(&id.to_string())?;
     let lease = store.lease(&image, HOLDER).map_err(|_| gone())?;
     Ok((image, lease))
 }
@@ -131,8 +135,9 @@ async fn assemble(
     let mut form = Form::default();
     form.has_index = images.len() > 1;
     let role = Role::Listed { names: names.clone(), parent: None };
-    let assembled = api.engine.image_store().assemble(images, Vec::new(), form, role, HOLDER).await;
+    let assembled =
+        api.engine_unchecked().image_store().assemble(images, Vec::new(), form, role, HOLDER).await;
     let (image, _lease) = assembled.map_err(EngineError::from)?;
-    api.engine.emit_new_image_events(&image, &names).await;
+    api.engine_unchecked().emit_new_image_events(&image, &names).await;
     Ok(Combined { id: image.id.to_string() })
 }

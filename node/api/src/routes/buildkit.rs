@@ -26,9 +26,9 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/grpc", Write, grpc),
-        post("/session", Write, session),
-        table::grpc(Write, serve_grpc),
+        post("/grpc", Write.admin(), grpc),
+        post("/session", Write.admin(), session),
+        table::grpc(Write.admin(), serve_grpc),
     ]
 }
 

@@ -23,12 +23,12 @@ use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::INSPECT, Read, inspect),
-        v1(&wire::SET_POLICY, Write, set_policy),
-        v1(&wire::TURN_OFF, Write, turn_off),
-        v1(&wire::BACK_UP, Write, back_up),
-        v1(&wire::CHECK, Write, check),
-        v1(&wire::RESTORE, Write, restore),
+        v1(&wire::INSPECT, Read.admin(), inspect),
+        v1(&wire::SET_POLICY, Write.admin(), set_policy),
+        v1(&wire::TURN_OFF, Write.admin(), turn_off),
+        v1(&wire::BACK_UP, Write.admin(), back_up),
+        v1(&wire::CHECK, Write.admin(), check),
+        v1(&wire::RESTORE, Write.admin(), restore),
     ]
 }
 

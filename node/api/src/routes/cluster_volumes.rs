@@ -29,20 +29,20 @@ const ID_PREFIX_CHARS_MIN: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::LIST, Read, list),
-        v1(&wire::INSPECT, Read, inspect),
-        v1(&wire::REMOVE, Write, remove),
-        v1(&wire::SET_POLICY, Write, set_policy),
-        v1(&REVIEW_POLICY, Write, review_policy),
-        v1(&HELD_VOLUMES, Read, held),
-        v1(&wire::START, Write, start),
-        v1(&wire::CANCEL, Write, cancel),
-        v1(&wire::ADOPT, Write, adopt),
-        v1(&wire::SET_ASIDE, Read, set_aside),
-        v1(&wire::DECLARE_OFF, Write, declare_off),
-        v1(&wire::ACKNOWLEDGE, Write, acknowledge),
-        v1(&wire::BACK_UP, Write, back_up),
-        v1(&wire::CHECK, Write, check),
+        v1(&wire::LIST, Read.admin(), list),
+        v1(&wire::INSPECT, Read.admin(), inspect),
+        v1(&wire::REMOVE, Write.admin(), remove),
+        v1(&wire::SET_POLICY, Write.admin(), set_policy),
+        v1(&REVIEW_POLICY, Write.admin(), review_policy),
+        v1(&HELD_VOLUMES, Read.admin(), held),
+        v1(&wire::START, Write.admin(), start),
+        v1(&wire::CANCEL, Write.admin(), cancel),
+        v1(&wire::ADOPT, Write.admin(), adopt),
+        v1(&wire::SET_ASIDE, Read.admin(), set_aside),
+        v1(&wire::DECLARE_OFF, Write.admin(), declare_off),
+        v1(&wire::ACKNOWLEDGE, Write.admin(), acknowledge),
+        v1(&wire::BACK_UP, Write.admin(), back_up),
+        v1(&wire::CHECK, Write.admin(), check),
     ]
 }
 
@@ -219,7 +219,7 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
 }
 
 async fn unknown(api: &Api, name: &str) -> ApiError {
-    let message = if api.engine.volume_inspect(name).await.is_ok() {
+    let message = if api.engine_unchecked().volume_inspect(name).await.is_ok() {
         format!(
             "volume `{name}` is only a local volume of this node: make it the cluster's with \
              `shoal volume adopt {name} --node THIS-NODE`"

@@ -23,13 +23,13 @@ use shoal_wire::docker::exec::{ExecCreate, ExecStart};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/containers/{id}/attach", Write, attach),
-        get("/containers/{id}/attach/ws", Write, attach),
-        get("/containers/{id}/logs", ReadSensitive, logs),
-        post("/containers/{id}/exec", Write, exec_create),
-        post("/exec/{id}/start", Write, exec_start),
-        get("/exec/{id}/json", ReadSensitive, exec_inspect),
-        post("/exec/{id}/resize", Write, exec_resize),
+        post("/containers/{id}/attach", Write.admin(), attach),
+        get("/containers/{id}/attach/ws", Write.admin(), attach),
+        get("/containers/{id}/logs", ReadSensitive.admin(), logs),
+        post("/containers/{id}/exec", Write.admin(), exec_create),
+        post("/exec/{id}/start", Write.admin(), exec_start),
+        get("/exec/{id}/json", ReadSensitive.admin(), exec_inspect),
+        post("/exec/{id}/resize", Write.admin(), exec_resize),
     ]
 }
 
@@ -50,8 +50,8 @@ async fn attach(
         logs: params.flag("logs"),
         stream: params.flag("stream"),
     };
-    let streams = api.engine.attach(&id, options).await?;
-    let engine = api.engine.clone();
+    let streams = api.engine()?.attach(&id, options).await?;
+    let engine = api.engine()?.clone();
     let keys = keys.if_terminal(streams.tty);
     let on_detach = async move { engine.note_detach(&id, None).await };
     Ok(client.join(&api, streams, keys, on_detach.boxed()))
@@ -81,8 +81,8 @@ async fn logs(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
     let options = log_options(&params)?;
     let timestamps = params.flag("timestamps");
     let details = params.flag("details");
-    let tty = api.engine.inspect(&id).await?.config.tty;
-    let log = Box::new(api.engine.open_log(&id, options).await?);
+    let tty = api.engine()?.inspect(&id).await?.config.tty;
+    let log = Box::new(api.engine()?.open_log(&id, options).await?);
     Ok(Feed::Log { log, tty, timestamps, details }.respond(output_type(tty)))
 }
 
@@ -92,7 +92,7 @@ async fn exec_create(
     Typed(body, at): Typed<ExecCreate>,
 ) -> ApiResult {
     let config = container_in::exec_config(body, &at)?;
-    let exec_id = api.engine.exec_create(&id, config).await?;
+    let exec_id = api.engine()?.exec_create(&id, config).await?;
     Ok((StatusCode::CREATED, Json(IdResponse { id: exec_id })).into_response())
 }
 
@@ -109,19 +109,19 @@ async fn exec_start(
     let detach = body.detach;
     let raw = body.tty;
     let size = host_in::console_size(body.console_size, &at)?;
-    let exec = api.engine.exec_inspect(&id).await?;
+    let exec = api.engine()?.exec_inspect(&id).await?;
     let keys = Some(exec.config.detach_keys.as_str()).filter(|keys| !keys.is_empty());
     let keys = DetachKeys::parse(keys)?.if_terminal(exec.config.tty);
     if let Some(size) = size {
-        api.engine.exec_resize(&id, size).await?;
+        api.engine()?.exec_resize(&id, size).await?;
     }
-    let streams = match api.engine.exec_start(&id, detach).await {
+    let streams = match api.engine()?.exec_start(&id, detach).await {
         Ok(_) if detach => return Ok(StatusCode::OK.into_response()),
         Ok(streams) => AttachStreams { tty: raw, ..streams },
         Err(EngineError::Start { reason, .. }) if !detach => failure_streams(&reason, raw),
         Err(err) => return Err(err.into()),
     };
-    let engine = api.engine.clone();
+    let engine = api.engine()?.clone();
     let container = exec.container_id;
     let on_detach = async move { engine.note_detach(&container.to_string(), Some(&id)).await };
     Ok(Client::with_upgrade(upgrade).join(&api, streams, keys, on_detach.boxed()))
@@ -137,12 +137,12 @@ fn failure_streams(reason: &str, tty: bool) -> AttachStreams {
 }
 
 async fn exec_inspect(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let info = api.engine.exec_inspect(&id).await?;
+    let info = api.engine()?.exec_inspect(&id).await?;
     Ok(Json(container_out::exec(&info)).into_response())
 }
 
 async fn exec_resize(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let size = super::containers::terminal_size(&params)?;
-    api.engine.exec_resize(&id, size).await?;
+    api.engine()?.exec_resize(&id, size).await?;
     Ok(StatusCode::OK.into_response())
 }

@@ -13,7 +13,7 @@ use shoal_engine::{LIST_FILTER_KEYS, ListFilter};
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![get("/containers/json", Read, list)]
+    vec![get("/containers/json", Read.admin(), list)]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
@@ -26,14 +26,14 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     };
     let with_size = params.flag("size");
     let now = crate::time::now();
-    let infos = api.caller.visible(api.engine.list_shared(filter).await?);
-    let links = api.engine.link_names().await?;
+    let infos = api.caller.visible(api.engine()?.list_shared(filter).await?);
+    let links = api.engine()?.link_names().await?;
     let mut rows = Vec::with_capacity(infos.len());
     let mut image_ids = BTreeMap::new();
     for info in &infos {
         let name = &info.config.image;
         let image_id = image_ids.entry(name).or_insert_with(|| {
-            api.engine.image_inspect(name).ok().map(|image| image.id.to_string())
+            api.engine().ok()?.image_inspect(name).ok().map(|image| image.id.to_string())
         });
         let mut row = container_out::summary(info, now, params.version);
         // A name that has moved on to another image would mislead.

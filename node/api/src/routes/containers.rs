@@ -26,26 +26,26 @@ use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/containers/create", Write, create),
-        post("/containers/prune", Write, prune),
-        delete("/containers/{id}", Write, remove),
-        get("/containers/{id}/json", Read, inspect),
-        delete("/containers/{id}/{alias}", Write, |api, link, params| {
+        post("/containers/create", Write.admin(), create),
+        post("/containers/prune", Write.admin(), prune),
+        delete("/containers/{id}", Write.admin(), remove),
+        get("/containers/{id}/json", Read.admin(), inspect),
+        delete("/containers/{id}/{alias}", Write.admin(), |api, link, params| {
             remove(api, link_name(link), params)
         }),
-        get("/containers/{id}/{alias}/json", Read, |api, link, params| {
+        get("/containers/{id}/{alias}/json", Read.admin(), |api, link, params| {
             inspect(api, link_name(link), params)
         }),
-        post("/containers/{id}/start", Write, start),
-        post("/containers/{id}/stop", Write, stop),
-        post("/containers/{id}/restart", Write, restart),
-        post("/containers/{id}/kill", Write, kill),
-        post("/containers/{id}/pause", Write, pause),
-        post("/containers/{id}/unpause", Write, unpause),
-        post("/containers/{id}/rename", Write, rename),
-        post("/containers/{id}/wait", ReadSensitive, wait),
-        post("/containers/{id}/resize", Write, resize),
-        post("/containers/{id}/update", Write, update),
+        post("/containers/{id}/start", Write.admin(), start),
+        post("/containers/{id}/stop", Write.admin(), stop),
+        post("/containers/{id}/restart", Write.admin(), restart),
+        post("/containers/{id}/kill", Write.admin(), kill),
+        post("/containers/{id}/pause", Write.admin(), pause),
+        post("/containers/{id}/unpause", Write.admin(), unpause),
+        post("/containers/{id}/rename", Write.admin(), rename),
+        post("/containers/{id}/wait", ReadSensitive.admin(), wait),
+        post("/containers/{id}/resize", Write.admin(), resize),
+        post("/containers/{id}/update", Write.admin(), update),
     ]
 }
 
@@ -60,7 +60,7 @@ async fn create(
     let mut warnings = at.warnings().take();
     warnings.extend(check_platform(&api, &config.image, params.platform()?)?);
     let name = params.get("name").map(|name| name.trim_start_matches('/').to_owned());
-    let created = api.engine.create(name, config).await?;
+    let created = api.engine()?.create(name, config).await?;
     warnings.extend(created.warnings);
     let answer = ContainerCreated { id: created.id.to_string(), warnings };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -69,7 +69,7 @@ async fn create(
 /// An image of another platform than the wanted one is "not found", so that the client pulls. If none is wanted, a
 /// foreign image gets a warning: the kernel may have an emulator for it.
 fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<Option<String>> {
-    let found = api.engine.image_inspect(name)?.platform();
+    let found = api.engine()?.image_inspect(name)?.platform();
     let is_wanted = wanted.is_some();
     let wanted = wanted.unwrap_or_else(machine_platform);
     match wanted {
@@ -86,11 +86,11 @@ fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let mut info = api.caller.visible(api.engine.inspect(&id).await?);
+    let mut info = api.caller.visible(api.engine()?.inspect(&id).await?);
     for at in 0..info.config.host.links.len() {
         // A link follows its container through a rename.
         if let Some(id) = info.config.host.links[at].id
-            && let Ok(linked) = api.engine.inspect(&id.to_string()).await
+            && let Ok(linked) = api.engine()?.inspect(&id.to_string()).await
         {
             std::sync::Arc::make_mut(&mut info.config).host.links[at].name = linked.name;
         }
@@ -121,7 +121,7 @@ async fn start(
         let text = format!("invalid checkpoint ID {name:?}: checkpoints are not supported");
         return Err(ApiError::bad_request(text));
     }
-    api.engine.start_container(&id).await?;
+    api.engine()?.start_container(&id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -132,27 +132,27 @@ fn grace(params: &Params) -> ApiResult<Option<Duration>> {
 }
 
 async fn stop(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    api.engine.stop(&id, grace(&params)?, params.get("signal")).await?;
+    api.engine()?.stop(&id, grace(&params)?, params.get("signal")).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn restart(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    api.engine.restart(&id, grace(&params)?, params.get("signal")).await?;
+    api.engine()?.restart(&id, grace(&params)?, params.get("signal")).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn kill(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    api.engine.kill(&id, params.get("signal").unwrap_or("KILL")).await?;
+    api.engine()?.kill(&id, params.get("signal").unwrap_or("KILL")).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn pause(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    api.engine.pause(&id).await?;
+    api.engine()?.pause(&id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn unpause(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    api.engine.unpause(&id).await?;
+    api.engine()?.unpause(&id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -160,7 +160,7 @@ async fn rename(State(api): State<Api>, Path(id): Path<String>, params: Params) 
     let Some(name) = params.get("name") else {
         return Err(ApiError::bad_request("Neither old nor new names may be empty"));
     };
-    api.engine.rename(&id, name.trim_start_matches('/')).await?;
+    api.engine()?.rename(&id, name.trim_start_matches('/')).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -174,8 +174,8 @@ async fn wait(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
         }
     };
     // Registered before the headers go out: a client starts the container once it has seen them.
-    let container = api.engine.resolve(&id).await?;
-    let result = api.engine.wait_begin(&container.to_string(), condition).await?.boxed();
+    let container = api.engine()?.resolve(&id).await?;
+    let result = api.engine()?.wait_begin(&container.to_string(), condition).await?.boxed();
     let wait = Wait { container, condition, result: Some(result), end: None };
     Ok(Feed::Wait(Box::new(wait)).respond("application/json"))
 }
@@ -187,11 +187,11 @@ fn link_name(Path((parent, alias)): Path<(String, String)>) -> Path<String> {
 
 async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     if params.flag("link") {
-        api.engine.link_remove(&id).await?;
+        api.engine()?.link_remove(&id).await?;
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let options = RemoveOptions { force: params.flag("force"), volumes: params.flag("v") };
-    api.engine.remove(&id, options).await?;
+    api.engine()?.remove(&id, options).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -210,7 +210,7 @@ pub(super) fn terminal_size(params: &Params) -> ApiResult<TerminalSize> {
 }
 
 async fn resize(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    api.engine.resize(&id, terminal_size(&params)?).await?;
+    api.engine()?.resize(&id, terminal_size(&params)?).await?;
     Ok(StatusCode::OK.into_response())
 }
 
@@ -221,7 +221,7 @@ async fn update(
 ) -> ApiResult {
     let update = container_in::container_update(body, &at)?;
     let warnings =
-        non_empty([at.warnings().take(), api.engine.update(&id, update).await?].concat());
+        non_empty([at.warnings().take(), api.engine()?.update(&id, update).await?].concat());
     Ok(Json(Updated { warnings }).into_response())
 }
 
@@ -231,7 +231,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     if let Some(until) = crate::request::until(&filters)? {
         filters.insert("until".to_owned(), vec![until.rfc3339()]);
     }
-    let pruned = api.engine.prune_containers(filters).await?;
+    let pruned = api.engine()?.prune_containers(filters).await?;
     let deleted = Pruned::Containers(non_empty(pruned.removed));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(pruned.reclaimed_bytes) }).into_response())
 }

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::RECORDS, Read, show),
-        v1(&wire::UPDATE, Write, update),
-        v1(&wire::ADOPT, Write, adopt),
+        v1(&wire::RECORDS, Read.admin(), show),
+        v1(&wire::UPDATE, Write.admin(), update),
+        v1(&wire::ADOPT, Write.admin(), adopt),
     ]
 }
 

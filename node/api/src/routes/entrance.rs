@@ -20,13 +20,13 @@ use std::time::{Duration, SystemTime};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::INGRESS, Read, show),
-        v1(&wire::UPDATE, Write, update),
-        v1(&wire::SET_ADDRESSES, Write, set_addresses),
-        v1(&wire::LEAVE, Write, leave),
-        v1(&wire::RETURN, Write, come_back),
-        v1(&wire::PUT_FLOATING, Write, put_floating),
-        v1(&wire::REMOVE_FLOATING, Write, remove_floating),
+        v1(&wire::INGRESS, Read.admin(), show),
+        v1(&wire::UPDATE, Write.admin(), update),
+        v1(&wire::SET_ADDRESSES, Write.admin(), set_addresses),
+        v1(&wire::LEAVE, Write.admin(), leave),
+        v1(&wire::RETURN, Write.admin(), come_back),
+        v1(&wire::PUT_FLOATING, Write.admin(), put_floating),
+        v1(&wire::REMOVE_FLOATING, Write.admin(), remove_floating),
     ]
 }
 

@@ -25,7 +25,7 @@ use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![get("/events", Read, own_events), v1_raw(&EVENTS, Read, cluster_events)]
+    vec![get("/events", Read.admin(), own_events), v1_raw(&EVENTS, Read.admin(), cluster_events)]
 }
 
 async fn own_events(State(api): State<Api>, params: Params, headers: http::HeaderMap) -> ApiResult {

@@ -18,7 +18,7 @@ use shoal_engine::Commit;
 use shoal_wire::docker::container::{ContainerConfig, IdResponse};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![post("/commit", Write, commit)]
+    vec![post("/commit", Write.admin(), commit)]
 }
 
 async fn commit(
@@ -27,10 +27,10 @@ async fn commit(
     Typed(body, at): Typed<ContainerConfig>,
 ) -> ApiResult {
     let name = image_in::new_name(&params)?;
-    let info = api.engine.inspect(&params.text("container")).await?;
+    let info = api.engine()?.inspect(&params.text("container")).await?;
     let config = to_value(container_out::config(&info, params.version)).unwrap_or_default();
     let mut settings = Settings::new(&config);
-    if let Ok(parent) = api.engine.image_store().resolve(&info.image_id) {
+    if let Ok(parent) = api.engine()?.image_store().resolve(&info.image_id) {
         settings.set("Shell", parent.json["config"]["Shell"].clone());
     }
     merge(&mut settings, body, &at)?;
@@ -45,8 +45,8 @@ async fn commit(
     let comment = params.text("comment");
     let commit = Commit { name, author, comment, settings, pause: params.flag_or("pause", true) };
     // The commit continues if the client disconnects, because the container must be unpaused.
-    let work =
-        shoal_spawn::spawn(async move { api.engine.commit(&info.id.to_string(), commit).await });
+    let engine = api.engine()?.clone();
+    let work = shoal_spawn::spawn(async move { engine.commit(&info.id.to_string(), commit).await });
     let image = work
         .await
         .map_err(|err| ApiError::internal(format!("the commit was aborted: {err}")))??;

@@ -18,10 +18,10 @@ use shoal_wire::v1::image::{self, ImageQuery};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&image::REPOSITORIES, ReadSensitive, repositories),
-        v1(&image::TAGS, ReadSensitive, tags),
-        v1(&image::REFERRERS, ReadSensitive, referrers),
-        v1(&image::DELETE_MANIFEST, Write, remove),
+        v1(&image::REPOSITORIES, ReadSensitive.admin(), repositories),
+        v1(&image::TAGS, ReadSensitive.admin(), tags),
+        v1(&image::REFERRERS, ReadSensitive.admin(), referrers),
+        v1(&image::DELETE_MANIFEST, Write.admin(), remove),
     ]
 }
 
@@ -39,7 +39,7 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
     let platform = image_in::selected_platform(params, "platform")?;
     let how = Push { auth: registry_auth(headers), platform, codec };
     let first = format!("The push refers to repository [{}]", name.repository());
-    let engine = api.engine.clone();
+    let engine = api.engine_unchecked().clone();
     let tagged = tagged(api, &name);
     let (tagged, failure) =
         tagged.map_or_else(|err| (Vec::new(), Some(Err(err))), |all| (all, None));
@@ -72,7 +72,7 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
 /// The image with this name, or all of a repository without a tag.
 fn tagged(api: &Api, name: &Reference) -> ApiResult<Vec<(Image, Reference)>> {
     let mut found = Vec::new();
-    for image in api.engine.image_list() {
+    for image in api.engine_unchecked().image_list() {
         let tags = image.repo_tags.iter().filter_map(|tag| Reference::parse(tag).ok());
         let own = tags.filter(|tag| tag.repository() == name.repository());
         found.extend(own.map(|tag| (image.clone(), tag)));
@@ -114,7 +114,7 @@ fn name(call: &V1<ImageQuery>) -> ApiResult<Reference> {
 async fn repositories(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
     let name = name(&call)?;
     let auth = registry_auth(&call.headers);
-    let found = api.engine.image_store().catalogue(&name, auth.as_ref()).await;
+    let found = api.engine_unchecked().image_store().catalogue(&name, auth.as_ref()).await;
     let action = format!("list the repositories of `{}`", name.registry());
     found.map_err(|err| failure(&action, &err))
 }
@@ -122,14 +122,15 @@ async fn repositories(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> 
 async fn tags(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
     let name = name(&call)?;
     let auth = registry_auth(&call.headers);
-    let found = api.engine.image_store().tags(&name, auth.as_ref()).await;
+    let found = api.engine_unchecked().image_store().tags(&name, auth.as_ref()).await;
     let action = format!("list the tags of `{}`", name.familiar_name());
     found.map_err(|err| failure(&action, &err))
 }
 
 async fn referrers(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<image::Referrer>> {
     let name = name(&call)?;
-    let found = api.engine.image_store().referrers(&name, registry_auth(&call.headers)).await;
+    let found =
+        api.engine_unchecked().image_store().referrers(&name, registry_auth(&call.headers)).await;
     let action = format!("list the referrers of `{}`", name.familiar());
     // A registry is not trusted, so a field of the wrong type is read as empty.
     let write = |descriptor: &Value| {
@@ -146,7 +147,11 @@ async fn referrers(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<image::Refer
 
 async fn remove(api: Api, call: V1<ImageQuery>) -> ApiResult<image::Deleted> {
     let name = name(&call)?;
-    let deleted = api.engine.image_store().delete_remote(&name, registry_auth(&call.headers)).await;
+    let deleted = api
+        .engine_unchecked()
+        .image_store()
+        .delete_remote(&name, registry_auth(&call.headers))
+        .await;
     let digest = deleted.map_err(|err| failure(&format!("delete `{}`", name.familiar()), &err))?;
     Ok(image::Deleted { deleted: name.with_digest(digest).familiar() })
 }

@@ -29,12 +29,12 @@ use tokio_util::io::StreamReader;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/images/create", Write, create),
-        post("/images/load", Write, load),
-        get("/images/search", ReadSensitive, search),
-        get("/images/get", ReadSensitive, save_many),
-        get("/distribution/{*rest}", ReadSensitive, distribution),
-        v1(&PIN, ReadSensitive, pin),
+        post("/images/create", Write.admin(), create),
+        post("/images/load", Write.admin(), load),
+        get("/images/search", ReadSensitive.admin(), search),
+        get("/images/get", ReadSensitive.admin(), save_many),
+        get("/distribution/{*rest}", ReadSensitive.admin(), distribution),
+        v1(&PIN, ReadSensitive.admin(), pin),
     ]
 }
 
@@ -100,7 +100,7 @@ async fn resolve(
     {
         return Ok(image_out::distribution(&found));
     }
-    Ok(image_out::distribution(&api.engine.image_distribution(name, auth).await?))
+    Ok(image_out::distribution(&api.engine_unchecked().image_distribution(name, auth).await?))
 }
 
 async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
@@ -131,7 +131,11 @@ async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> A
     };
     let place = Reference::parse(&format!("{registry}/search"))
         .map_err(|err| ApiError::field("term", err))?;
-    let found = api.engine.image_store().search(&place, term, limit, registry_auth(&headers)).await;
+    let found = api
+        .engine_unchecked()
+        .image_store()
+        .search(&place, term, limit, registry_auth(&headers))
+        .await;
     let mut found = found.map_err(|err| ApiError::internal(chain(&err)))?;
     found.retain(|row| {
         row.stars >= stars && official != Some(!row.is_official) && automated != Some(true)
@@ -151,8 +155,10 @@ async fn save_many(State(api): State<Api>, params: Params) -> ApiResult {
 }
 
 pub(super) async fn save(api: &Api, names: &[&str], params: &Params) -> ApiResult {
-    let (_, tar) =
-        api.engine.image_save(names, &image_in::selected_platforms(params, "platform")?).await?;
+    let (_, tar) = api
+        .engine_unchecked()
+        .image_save(names, &image_in::selected_platforms(params, "platform")?)
+        .await?;
     Ok(tar_response(tar))
 }
 
@@ -174,7 +180,7 @@ async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> A
     let auth = registry_auth(headers);
     let names = names_to_pull(api, with_tag(image, params), auth.as_ref()).await?;
     let (sink, progress) = mpsc::channel(PROGRESS_EVENTS_MAX);
-    let engine = api.engine.clone();
+    let engine = api.engine_unchecked().clone();
     let work = async move {
         for name in names {
             engine.image_pull(&name, platform.clone(), auth.clone(), sink.clone()).await?;
@@ -197,7 +203,8 @@ async fn names_to_pull(
         .ok()
         .filter(|name| name.tag().is_none() && name.digest().is_none());
     let Some(repository) = bare else { return Ok(vec![name]) };
-    let tags = api.engine.image_store().tags(&repository, auth).await.map_err(PullError::from);
+    let tags =
+        api.engine_unchecked().image_store().tags(&repository, auth).await.map_err(PullError::from);
     let tags = tags.map_err(|err| {
         if err.is_retryable() {
             ApiError::internal(chain(&err))
@@ -232,7 +239,7 @@ async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiRe
     let quiet = params.flag_or("quiet", true);
     let tar = body_reader(request);
     let (sink, progress) = ProgressSink::channel();
-    let engine = api.engine.clone();
+    let engine = api.engine_unchecked().clone();
     let progress = progress_lines(progress).filter(move |_| std::future::ready(!quiet)).boxed();
     let work = async move {
         let mut lines = Vec::new();
@@ -265,7 +272,7 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
     } else {
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
-        let proxies = api.engine.options().registries.borrow().proxies.clone();
+        let proxies = api.engine_unchecked().options().registries.borrow().proxies.clone();
         let file =
             async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies).await };
         let file = file.await.map_err(|err| {
@@ -278,6 +285,6 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
         })?;
         Box::new(StreamReader::new(file.body))
     };
-    let image = api.engine.image_import(tar, import).await?;
+    let image = api.engine_unchecked().image_import(tar, import).await?;
     Ok(json_lines(api, stream::iter([Ok(Message::status(image.id.to_string()))])))
 }

@@ -23,11 +23,11 @@ use shoal_wire::go::non_empty;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/images/json", Read, list),
-        post("/images/prune", Write, prune),
-        delete("/images/", Write, async || blank_name()),
-        get("/images/{*rest}", ReadSensitive, by_name),
-        on(None, "/images/{*rest}", Write, by_name),
+        get("/images/json", Read.admin(), list),
+        post("/images/prune", Write.admin(), prune),
+        delete("/images/", Write.admin(), async || blank_name()),
+        get("/images/{*rest}", ReadSensitive.admin(), by_name),
+        on(None, "/images/{*rest}", Write.admin(), by_name),
     ]
 }
 
@@ -44,7 +44,7 @@ async fn by_name(
     headers: HeaderMap,
 ) -> ApiResult {
     let find = |name| -> ApiResult<Image> {
-        let image = api.engine.image_inspect(name)?;
+        let image = api.engine_unchecked().image_inspect(name)?;
         check_platform(name, &image, selected_platform(&params, "platform")?.as_ref())?;
         Ok(image)
     };
@@ -54,15 +54,18 @@ async fn by_name(
             let image = find(name)?;
             let mut out = image_out::inspect(&image, params.version);
             if params.version.since(48) && params.flag("manifests") {
-                let all =
-                    api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
+                let all = api
+                    .engine_unchecked()
+                    .list(ListFilter { all: true, ..ListFilter::default() })
+                    .await?;
                 (out.descriptor, out.manifests) = manifests(&api, &image, &all).unzip();
             }
             Ok(Json(out).into_response())
         }
         (Method::GET, Some((name, "history"))) => {
-            let parent =
-                |image: &Image| api.engine.image_inspect(&image.parent.as_ref()?.to_string()).ok();
+            let parent = |image: &Image| {
+                api.engine_unchecked().image_inspect(&image.parent.as_ref()?.to_string()).ok()
+            };
             let line: Vec<_> = std::iter::successors(Some(find(name)?), parent).collect();
             Ok(Json(image_out::history(&line)).into_response())
         }
@@ -94,8 +97,9 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
         .map(|pattern| Glob::for_paths(pattern, &budget))
         .collect::<Result<_, _>>()
         .map_err(|err| ApiError::field("reference", err))?;
-    let containers = api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
-    let mut images = api.engine.image_list();
+    let containers =
+        api.engine_unchecked().list(ListFilter { all: true, ..ListFilter::default() }).await?;
+    let mut images = api.engine_unchecked().image_list();
     images.sort_by_key(|image| std::cmp::Reverse(image.created));
     let mut rows = Vec::new();
     for mut image in images.iter().cloned() {
@@ -134,7 +138,7 @@ fn manifests(
     let id = image.id.to_string();
     let users = containers.iter().filter(|info| info.image_id == id);
     let users: Vec<_> = users.map(|info| info.id.to_string()).collect();
-    let all = api.engine.image_store().variants(image).inspect_err(|err| {
+    let all = api.engine_unchecked().image_store().variants(image).inspect_err(|err| {
         tracing::warn!(image = id, %err, "the manifest of an image can't be read");
     });
     let all = all.ok()?;
@@ -147,10 +151,10 @@ fn period(api: &Api, filters: &Filters) -> ApiResult<(Timestamp, Timestamp)> {
     let mut before = Timestamp(i64::MAX);
     let values = |key| filters.get(key).into_iter().flatten();
     for name in values("since") {
-        since = since.max(api.engine.image_inspect(name)?.created);
+        since = since.max(api.engine_unchecked().image_inspect(name)?.created);
     }
     for name in values("before") {
-        before = before.min(api.engine.image_inspect(name)?.created);
+        before = before.min(api.engine_unchecked().image_inspect(name)?.created);
     }
     for text in values("until") {
         before = before
@@ -193,7 +197,7 @@ async fn tag(api: &Api, name: &str, params: &Params) -> ApiResult {
     let Some(repo) = params.get("repo") else {
         return Err(ApiError::bad_request("`repo` is required: the new name"));
     };
-    api.engine.image_tag(name, &with_tag(repo, params)).await?;
+    api.engine_unchecked().image_tag(name, &with_tag(repo, params)).await?;
     Ok(StatusCode::CREATED.into_response())
 }
 
@@ -202,7 +206,7 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
         return Err(blank_name());
     }
     if let Some(platform) = selected_platform(params, "platforms")? {
-        check_platform(name, &api.engine.image_inspect(name)?, Some(&platform))?;
+        check_platform(name, &api.engine_unchecked().image_inspect(name)?, Some(&platform))?;
     }
     let how = Removal {
         force: params.flag("force"),
@@ -210,7 +214,8 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
         needed: api.images.needs().await?.images,
         ..Removal::default()
     };
-    Ok(Json(image_out::removed(&api.engine.image_remove(name, how).await?)).into_response())
+    Ok(Json(image_out::removed(&api.engine_unchecked().image_remove(name, how).await?))
+        .into_response())
 }
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
@@ -223,7 +228,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
             && labels_allow_pruning(&image_out::labels(image), &filters)
     };
     let needs = api.images.needs().await?;
-    let (steps, reclaimed) = api.engine.prune_images(&select, needs).await?;
+    let (steps, reclaimed) = api.engine_unchecked().prune_images(&select, needs).await?;
     let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
 }

@@ -17,7 +17,10 @@ use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::route as wire;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&wire::ROUTES, Read, list), v1(&wire::PLAN_LABEL_ROUTES, Write, plan_label_routes)]
+    vec![
+        v1(&wire::ROUTES, Read.admin(), list),
+        v1(&wire::PLAN_LABEL_ROUTES, Write.admin(), plan_label_routes),
+    ]
 }
 
 async fn list(api: Api, call: V1<wire::RoutesQuery>) -> ApiResult<Vec<wire::RouteStatus>> {

@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/tasks/{id}/logs", ReadSensitive, task_logs),
-        get("/services/{id}/logs", ReadSensitive, service_logs),
+        get("/tasks/{id}/logs", ReadSensitive.admin(), task_logs),
+        get("/services/{id}/logs", ReadSensitive.admin(), service_logs),
     ]
 }
 

@@ -38,9 +38,9 @@ const WAIT_PER_LINE: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1_raw(&SERVICE_LOGS, ReadSensitive, service_logs),
-        v1_raw(&STACK_LOGS, ReadSensitive, stack_logs),
-        v1_raw(&TASK_LOGS, ReadSensitive, task_logs),
+        v1_raw(&SERVICE_LOGS, ReadSensitive.admin(), service_logs),
+        v1_raw(&STACK_LOGS, ReadSensitive.admin(), stack_logs),
+        v1_raw(&TASK_LOGS, ReadSensitive.admin(), task_logs),
     ]
 }
 

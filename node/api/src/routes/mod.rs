@@ -105,7 +105,7 @@ pub(crate) fn table() -> Vec<Route> {
         volumes::routes,
         watch::routes,
     ];
-    let document = v1(&OPENAPI, Read, |_, _| async { Ok(openapi::document(&table())) });
+    let document = v1(&OPENAPI, Read.admin(), |_, _| async { Ok(openapi::document(&table())) });
     modules.iter().flat_map(|routes| routes()).chain([document]).collect()
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn table() -> Vec<Route> {
 mod tests {
     use super::*;
 
-    const TABLE_HEAD: &str = "| route | permission |\n|---|---|\n";
+    const TABLE_HEAD: &str = "| route | permission | least role |\n|---|---|---|\n";
 
     /// `SHOAL_UPDATE_GOLDEN=1` writes both files anew.
     #[test]

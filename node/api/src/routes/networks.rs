@@ -33,14 +33,14 @@ const FILTERS: [&str; 7] = ["name", "id", "driver", "type", "scope", "label", "d
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/networks", Read, list),
-        get("/networks/", Read, list),
-        post("/networks/create", Write, create),
-        post("/networks/prune", Write, prune),
-        get("/networks/{id}", Read, inspect),
-        delete("/networks/{id}", Write, remove),
-        post("/networks/{id}/connect", Write, connect),
-        post("/networks/{id}/disconnect", Write, disconnect),
+        get("/networks", Read.admin(), list),
+        get("/networks/", Read.admin(), list),
+        post("/networks/create", Write.admin(), create),
+        post("/networks/prune", Write.admin(), prune),
+        get("/networks/{id}", Read.admin(), inspect),
+        delete("/networks/{id}", Write.admin(), remove),
+        post("/networks/{id}/connect", Write.admin(), connect),
+        post("/networks/{id}/disconnect", Write.admin(), disconnect),
     ]
 }
 
@@ -55,7 +55,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     {
         return Err(ApiError::bad_request(format!("invalid filter: 'type'='{other}'")));
     }
-    let mut local = api.engine.network_list().await?;
+    let mut local = api.engine()?.network_list().await?;
     local.retain(|info| dangling.is_none_or(|wanted| wanted == is_unused_here(info)));
     let mut rows: Vec<_> = local.iter().map(|info| local_network::summary(&info.network)).collect();
     for view in of_cluster(&api).await {
@@ -95,7 +95,11 @@ async fn of_cluster(api: &Api) -> Vec<NetworkView> {
 
 /// The overlays that a worker knows.
 fn on_worker(api: &Api) -> Vec<NetworkView> {
-    let overlay = api.engine.overlay().filter(|_| !api.lifecycle.local().control_available);
+    let overlay = api
+        .engine()
+        .ok()
+        .and_then(|engine| engine.overlay())
+        .filter(|_| !api.lifecycle.local().control_available);
     overlay.map(|overlay| network_out::views_of(&overlay.state())).unwrap_or_default()
 }
 
@@ -106,7 +110,7 @@ fn cluster_id(network: &shoal_engine::Network) -> Option<&String> {
 
 /// This node's instance of a network of the cluster, by that network's name or id.
 async fn instance(api: &Api, text: &str) -> ApiResult<Option<NetworkInfo>> {
-    let mut all = api.engine.network_list().await?.into_iter();
+    let mut all = api.engine()?.network_list().await?.into_iter();
     Ok(all.find(|it| {
         cluster_id(&it.network).is_some_and(|id| it.network.name == text || id.starts_with(text))
     }))
@@ -120,9 +124,9 @@ async fn inspect_on_worker(api: &Api, text: &str, params: &Params) -> ApiResult 
         let info = instance(api, text).await?.ok_or_else(|| not_found(text))?;
         return Ok(Json(local_network::inspect(&info, params.version)).into_response());
     };
-    let state = api.engine.overlay().map(|overlay| overlay.state()).unwrap_or_default();
+    let state = api.engine()?.overlay().map(|overlay| overlay.state()).unwrap_or_default();
     let around = Around {
-        containers: api.engine.containers_in(&view.network.id.to_string()).await?,
+        containers: api.engine()?.containers_in(&view.network.id.to_string()).await?,
         nodes: &[],
         ports: state.services.values().map(|service| (service.id, service.ports.clone())).collect(),
         verbose: params.flag("verbose"),
@@ -169,10 +173,10 @@ fn matches(row: &wire::Network, filters: &Filters, names: &NamePatterns) -> bool
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let wanted = |scope: &str| params.get("scope").is_none_or(|asked| asked == scope);
     if wanted("local")
-        && let Some(network) = api.engine.network_find(&id)?
+        && let Some(network) = api.engine()?.network_find(&id)?
         && cluster_id(&network).is_none()
     {
-        let info = api.engine.network_inspect(&network.id).await?;
+        let info = api.engine()?.network_inspect(&network.id).await?;
         return Ok(Json(local_network::inspect(&info, params.version)).into_response());
     }
     if !wanted("swarm") {
@@ -183,7 +187,7 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     }
     // Clients look a network up in this scope before they put its id into a service.
     if NodeNetwork::named(&id).is_some() {
-        let local = local_network::summary(&api.engine.network_inspect(&id).await?.network);
+        let local = local_network::summary(&api.engine()?.network_inspect(&id).await?.network);
         return Ok(Json(wire::Network { id, scope: "swarm".into(), ..local }).into_response());
     }
     let view = cluster::network(&api, &id).await?;
@@ -191,7 +195,7 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     let nodes = cluster::nodes(&api).await?;
     let verbose = params.flag("verbose");
     let mut around = Around {
-        containers: api.engine.containers_in(&network_id).await?,
+        containers: api.engine()?.containers_in(&network_id).await?,
         nodes: &nodes,
         ports: BTreeMap::new(),
         verbose,
@@ -234,7 +238,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::NetworkCrea
                     let field = format!("Labels.{CLUSTER_NETWORK_LABEL}");
                     return Err(ApiError::field(&field, "only the cluster sets it"));
                 }
-                api.engine.network_create(request).await?
+                api.engine()?.network_create(request).await?
             }
         },
     };
@@ -251,7 +255,7 @@ fn taken(name: &str) -> ApiError {
 /// Returns the id, and no warning.
 async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, String)> {
     cluster::require_manager(api)?;
-    let local = api.engine.network_find(&spec.name)?;
+    let local = api.engine()?.network_find(&spec.name)?;
     if local.is_some_and(|local| local.name == spec.name && cluster_id(&local).is_none()) {
         return Err(taken(&spec.name));
     }
@@ -263,14 +267,14 @@ async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, S
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
     let is_manager = api.lifecycle.local().control_available;
     let shared = of_cluster(&api);
-    if let Some(network) = api.engine.network_find(&id)?
+    if let Some(network) = api.engine()?.network_find(&id)?
         && (cluster_id(&network).is_none()
             || !shared
                 .await
                 .iter()
                 .any(|it| Some(&it.network.id.to_string()) == cluster_id(&network)))
     {
-        api.engine.network_remove(&network.id).await?;
+        api.engine()?.network_remove(&network.id).await?;
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     if !is_manager {
@@ -286,7 +290,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["label", "label!", "until"])?;
     let until = crate::request::until(&filters)?;
     let mut removed = Vec::new();
-    for info in api.engine.network_list().await? {
+    for info in api.engine()?.network_list().await? {
         let network = &info.network;
         let wanted = is_unused_here(&info)
             && !network.config_only
@@ -294,7 +298,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
             && labels_allow_pruning(&network.labels, &filters)
             && until.is_none_or(|until| network.created <= until);
         if wanted
-            && was_removed(api.engine.network_remove(&network.id).await.map_err(ApiError::from))?
+            && was_removed(api.engine()?.network_remove(&network.id).await.map_err(ApiError::from))?
         {
             removed.push(network.name.clone());
         }
@@ -308,7 +312,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
             removed.push(network.spec.name.clone());
         }
     }
-    api.engine.networks_pruned().await;
+    api.engine()?.networks_pruned().await;
     let deleted = Pruned::Networks(non_empty(removed));
     Ok(Json(PruneReport { deleted, space_reclaimed: None }).into_response())
 }
@@ -324,7 +328,7 @@ fn was_removed(removal: ApiResult<()>) -> ApiResult<bool> {
 /// The name and the id of a network, if this node can resolve them: a worker leaves those of the cluster to the
 /// managers.
 async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
-    if let Some(network) = api.engine.network_find(id)? {
+    if let Some(network) = api.engine()?.network_find(id)? {
         return Ok(vec![network.name.clone(), network.id.clone()]);
     }
     if !api.lifecycle.local().control_available {
@@ -344,7 +348,7 @@ async fn connect(
     if let Some(name) = called(&api, &id).await?.into_iter().next() {
         request.network = name;
     }
-    api.engine.network_connect(&body.container, request).await?;
+    api.engine()?.network_connect(&body.container, request).await?;
     Ok(StatusCode::OK.into_response())
 }
 
@@ -359,6 +363,6 @@ async fn disconnect(
         names => names?,
     };
     names.push(id);
-    api.engine.network_disconnect(&body.container, names, body.force).await?;
+    api.engine()?.network_disconnect(&body.container, names, body.force).await?;
     Ok(StatusCode::OK.into_response())
 }

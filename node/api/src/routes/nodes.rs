@@ -21,12 +21,12 @@ use shoal_wire::v1::review::{CHECK_REMOVAL, DRAIN, MachineRemoval, NodeDrain, Wa
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/nodes", Read, list),
-        get("/nodes/{id}", Read, inspect),
-        delete("/nodes/{id}", Write, remove),
-        post("/nodes/{id}/update", Write, update),
-        v1(&DRAIN, Write, drain),
-        v1(&CHECK_REMOVAL, Write, check_removal),
+        get("/nodes", Read.admin(), list),
+        get("/nodes/{id}", Read.admin(), inspect),
+        delete("/nodes/{id}", Write.admin(), remove),
+        post("/nodes/{id}/update", Write.admin(), update),
+        v1(&DRAIN, Write.admin(), drain),
+        v1(&CHECK_REMOVAL, Write.admin(), check_removal),
     ]
 }
 

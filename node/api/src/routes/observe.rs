@@ -22,8 +22,8 @@ const STATS_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/containers/{id}/stats", Read, stats),
-        get("/containers/{id}/top", ReadSensitive, top),
+        get("/containers/{id}/stats", Read.admin(), stats),
+        get("/containers/{id}/top", ReadSensitive.admin(), top),
     ]
 }
 
@@ -32,7 +32,7 @@ async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -
         let text = "cannot have stream=true and one-shot=true";
         return Err(ApiError::bad_request(text));
     }
-    let info = api.engine.inspect(&id).await?;
+    let info = api.engine()?.inspect(&id).await?;
     let id = info.id.to_string();
     let first = sample(&api, &id).await?;
     let mut line = stats_out::stats((info.id, &info.name), first.as_ref(), None);
@@ -50,7 +50,7 @@ async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -
     // The stream goes on through stops and starts, until the container is removed.
     let later = stream::try_unfold((api.clone(), id, first), |(api, id, before)| async move {
         tokio::time::sleep(STATS_PERIOD).await;
-        let Ok(info) = api.engine.inspect(&id).await else { return Ok(None) };
+        let Ok(info) = api.engine()?.inspect(&id).await else { return Ok(None) };
         let now = sample(&api, &id).await?;
         Ok(Some((
             stats_out::stats((info.id, &info.name), now.as_ref(), before.as_ref()),
@@ -62,7 +62,7 @@ async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -
 
 /// `None` if the container does not run.
 async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
-    match api.engine.stats(id).await {
+    match api.engine()?.stats(id).await {
         Ok(sample) => Ok(Some(sample)),
         Err(err) if matches!(err.kind(), ErrorKind::Conflict | ErrorKind::NotFound) => Ok(None),
         Err(err) => Err(err.into()),
@@ -72,11 +72,11 @@ async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
 async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let options = ps::Options::parse(params.get("ps_args").unwrap_or("-ef"));
     let options = options.map_err(|reason| ApiError::field("ps_args", reason))?;
-    let processes = api.engine.top(&id, options.threads).await?;
+    let processes = api.engine()?.top(&id, options.threads).await?;
     let host = ps::Host {
         now: crate::time::now(),
         zone_offset_s: crate::time::local_offset_s(),
-        memory_bytes: api.engine.info().await?.memory_bytes,
+        memory_bytes: api.engine()?.info().await?.memory_bytes,
         // Without these files, accounts are shown by number.
         passwd: std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
         group: std::fs::read_to_string("/etc/group").unwrap_or_default(),

@@ -32,9 +32,9 @@ const PASS_BYTES: usize = 64 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&CHOOSE_TASK, Read, choose),
-        v1_raw(&TUNNEL, Write, tunnel),
-        v1_raw(&BUILDER_TUNNEL, Write, builder_tunnel),
+        v1(&CHOOSE_TASK, Read.admin(), choose),
+        v1_raw(&TUNNEL, Write.admin(), tunnel),
+        v1_raw(&BUILDER_TUNNEL, Write.admin(), builder_tunnel),
     ]
 }
 

@@ -35,11 +35,11 @@ const ATTEMPTS_MAX: u32 = 5;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // Reading a new key puts it in force.
-        get("/swarm/unlockkey", Write, unlock_key).secret(),
-        post("/swarm/unlock", Write, unlock),
-        v1(&SURVIVOR, ReadSensitive, preview),
-        v1_raw(&BACKUP, ReadSensitive, backup).secret(),
-        v1_raw(&RESTORE, Write, restore),
+        get("/swarm/unlockkey", Write.admin(), unlock_key).secret(),
+        post("/swarm/unlock", Write.admin(), unlock),
+        v1(&SURVIVOR, ReadSensitive.admin(), preview),
+        v1_raw(&BACKUP, ReadSensitive.admin(), backup).secret(),
+        v1_raw(&RESTORE, Write.admin(), restore),
     ]
 }
 

@@ -28,10 +28,10 @@ const SETTLE_S: u64 = 1;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&USAGE_HISTORY, Read, history),
-        v1(&ROUTE_TRAFFIC, Read, traffic),
-        v1(&NODE_DISK, Read, disk),
-        v1(&PRUNE_NODE, Write, prune),
+        v1(&USAGE_HISTORY, Read.admin(), history),
+        v1(&ROUTE_TRAFFIC, Read.admin(), traffic),
+        v1(&NODE_DISK, Read.admin(), disk),
+        v1(&PRUNE_NODE, Write.admin(), prune),
     ]
 }
 
@@ -45,7 +45,7 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
     };
     let Some(wanted) = wanted else {
         let own = api.control.nodes().ask(None, &question).await?;
-        return Ok(merge(&question.query, vec![(api.engine.info().await?.hostname, own)]));
+        return Ok(merge(&question.query, vec![(api.engine()?.info().await?.hostname, own)]));
     };
     let (answers, silent_nodes) = ask_each(&api, &wanted, &question).await;
     Ok(UsageHistory { silent_nodes, ..merge(&question.query, answers) })

@@ -27,18 +27,18 @@ const OWN: &str = "/shoal/v1";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/secrets", Read, list),
-        post("/secrets/create", Write, create),
-        get("/secrets/{id}", Read, inspect),
-        delete("/secrets/{id}", Write, remove),
-        post("/secrets/{id}/update", Write, update),
-        v1_raw(&UPDATE_SECRET, Write, update),
-        get("/configs", Read, list),
-        post("/configs/create", Write, create),
-        get("/configs/{id}", Read, inspect),
-        delete("/configs/{id}", Write, remove),
-        post("/configs/{id}/update", Write, update),
-        v1_raw(&UPDATE_CONFIG, Write, update),
+        get("/secrets", Read.admin(), list),
+        post("/secrets/create", Write.admin(), create),
+        get("/secrets/{id}", Read.admin(), inspect),
+        delete("/secrets/{id}", Write.admin(), remove),
+        post("/secrets/{id}/update", Write.admin(), update),
+        v1_raw(&UPDATE_SECRET, Write.admin(), update),
+        get("/configs", Read.admin(), list),
+        post("/configs/create", Write.admin(), create),
+        get("/configs/{id}", Read.admin(), inspect),
+        delete("/configs/{id}", Write.admin(), remove),
+        post("/configs/{id}/update", Write.admin(), update),
+        v1_raw(&UPDATE_CONFIG, Write.admin(), update),
     ]
 }
 

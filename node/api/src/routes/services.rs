@@ -35,11 +35,11 @@ const GENERATED_NAME_DIGITS: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/services", Read, list),
-        post("/services/create", Write, create),
-        get("/services/{id}", Read, inspect),
-        delete("/services/{id}", Write, remove),
-        post("/services/{id}/update", Write, update),
+        get("/services", Read.admin(), list),
+        post("/services/create", Write.admin(), create),
+        get("/services/{id}", Read.admin(), inspect),
+        delete("/services/{id}", Write.admin(), remove),
+        post("/services/{id}/update", Write.admin(), update),
     ]
 }
 
@@ -87,7 +87,8 @@ pub(super) async fn local_warnings(
     let is_newly_routed =
         !spec.routes.is_empty() && before.is_none_or(|spec| spec.routes.is_empty());
     if !ports.is_empty() || is_newly_routed {
-        let closed = api.engine.port_warnings(&ports, is_newly_routed).await.into_iter();
+        let closed =
+            api.engine_unchecked().port_warnings(&ports, is_newly_routed).await.into_iter();
         warnings.extend(
             closed.map(|text| format!("on this node (`shoal net check` shows all), {text}")),
         );
@@ -98,7 +99,9 @@ pub(super) async fn local_warnings(
 /// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
 /// reports them once the task runs.
 pub(super) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String> {
-    let Ok(image) = api.engine.image_inspect(&spec.task.container.image) else { return Vec::new() };
+    let Ok(image) = api.engine_unchecked().image_inspect(&spec.task.container.image) else {
+        return Vec::new();
+    };
     let paths =
         image.config.config().iter().filter_map(|config| config.volumes().as_ref()).flatten();
     let warning = |path: &String| {
@@ -166,7 +169,7 @@ pub(super) async fn complete(api: &Api, mut spec: ServiceSpec) -> ApiResult<Serv
         schedule.zone = zone;
     }
     if let Some(log) = spec.task.log_driver.clone() {
-        api.engine
+        api.engine_unchecked()
             .check_log(&shoal_engine::LogConfig { driver: log.name, options: log.options })?;
     }
     Ok(spec)

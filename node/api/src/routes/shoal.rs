@@ -31,15 +31,15 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // Reasons quote the errors of tasks.
-        v1(&service::EXPLAIN, ReadSensitive, explain),
-        v1(&image::SECOND_COPY, Read, second_copy),
-        v1(&image::PUSH, Write, push_image),
-        v1(&wire::TOKENS, Read, tokens),
-        v1(&wire::ROTATE_TOKEN, Write, rotate_token).secret(),
-        v1(&wire::CREATE_TOKEN, Write, create_token).secret(),
-        v1(&usage::USAGE, Read, usage),
-        v1(&mesh::CHECK, Read, net_check),
-        v1(&mesh::ROTATE_KEYS, Write, rotate_keys),
+        v1(&service::EXPLAIN, ReadSensitive.admin(), explain),
+        v1(&image::SECOND_COPY, Read.admin(), second_copy),
+        v1(&image::PUSH, Write.admin(), push_image),
+        v1(&wire::TOKENS, Read.admin(), tokens),
+        v1(&wire::ROTATE_TOKEN, Write.admin(), rotate_token).secret(),
+        v1(&wire::CREATE_TOKEN, Write.admin(), create_token).secret(),
+        v1(&usage::USAGE, Read.admin(), usage),
+        v1(&mesh::CHECK, Read.admin(), net_check),
+        v1(&mesh::ROTATE_KEYS, Write.admin(), rotate_keys),
     ]
 }
 

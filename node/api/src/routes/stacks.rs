@@ -37,16 +37,16 @@ use std::collections::BTreeSet;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // These two have the error texts of tasks, which may quote variables and commands.
-        v1(&PROGRESS, ReadSensitive, progress),
-        v1(&wire::STATUS, ReadSensitive, status),
-        v1(&wire::CONTENT, ReadSensitive, content),
+        v1(&PROGRESS, ReadSensitive.admin(), progress),
+        v1(&wire::STATUS, ReadSensitive.admin(), status),
+        v1(&wire::CONTENT, ReadSensitive.admin(), content),
         // A build may print whatever it was given, such as a token in an argument.
-        v1(&wire::BUILD_LOG, Write, build_log),
-        v1_raw(&wire::DEPLOY, Write, deploy),
-        v1(&wire::ROLL_BACK, Write, roll_back),
-        v1(&wire::PROMOTE, Write, promote),
-        v1(&wire::ABORT, Write, abort),
-        v1(&wire::FORGET, Write, forget),
+        v1(&wire::BUILD_LOG, Write.admin(), build_log),
+        v1_raw(&wire::DEPLOY, Write.admin(), deploy),
+        v1(&wire::ROLL_BACK, Write.admin(), roll_back),
+        v1(&wire::PROMOTE, Write.admin(), promote),
+        v1(&wire::ABORT, Write.admin(), abort),
+        v1(&wire::FORGET, Write.admin(), forget),
     ]
 }
 

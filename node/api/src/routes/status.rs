@@ -21,7 +21,7 @@ const REPEAT_PERIOD: Duration = Duration::from_secs(10);
 const SPACING: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&STATUS, Read, once), v1_raw(&WATCH_STATUS, Read, watch)]
+    vec![v1(&STATUS, Read.admin(), once), v1_raw(&WATCH_STATUS, Read.admin(), watch)]
 }
 
 async fn once(api: Api, _: V1) -> ApiResult<Status> {

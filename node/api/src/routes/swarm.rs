@@ -32,11 +32,11 @@ const READY_PERIOD: Duration = Duration::from_millis(5);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/swarm", ReadSensitive, inspect).secret(),
-        post("/swarm/init", Write, init),
-        post("/swarm/join", Write, join),
-        post("/swarm/leave", Write, leave),
-        post("/swarm/update", Write, update),
+        get("/swarm", ReadSensitive.admin(), inspect).secret(),
+        post("/swarm/init", Write.admin(), init),
+        post("/swarm/join", Write.admin(), join),
+        post("/swarm/leave", Write.admin(), leave),
+        post("/swarm/update", Write.admin(), update),
     ]
 }
 
@@ -163,7 +163,8 @@ async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
 /// Names the volumes on this machine's disk that its running tasks mount. The engine is asked, because a node may
 /// leave without any manager.
 async fn volumes_left_behind(api: &Api) -> Vec<String> {
-    let running = api.engine.list_shared(ListFilter::default()).await.unwrap_or_default();
+    let running =
+        api.engine_unchecked().list_shared(ListFilter::default()).await.unwrap_or_default();
     let tasks = running.iter().filter(|container| container.config.owner.task().is_some());
     let mounts = tasks.flat_map(|container| container.mounts.iter());
     let named = mounts.filter(|mount| mount.driver() == "local" && !mount.anonymous);

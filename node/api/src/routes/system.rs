@@ -24,11 +24,11 @@ use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/_ping", Read, ping),
-        get("/version", Read, version),
-        get("/info", Read, info),
-        get("/metrics", Read, metrics),
-        post("/auth", Write, login),
+        get("/_ping", Read.admin(), ping),
+        get("/version", Read.admin(), version),
+        get("/info", Read.admin(), info),
+        get("/metrics", Read.admin(), metrics),
+        post("/auth", Write.admin(), login),
     ]
 }
 
@@ -60,7 +60,7 @@ async fn ping(State(api): State<Api>) -> Response {
 }
 
 async fn version(State(api): State<Api>) -> ApiResult {
-    let info = api.engine.info().await?;
+    let info = api.engine_unchecked().info().await?;
     let arch = oci_architecture(&info.architecture);
     let component = |name: &str, version: &str, details: &[(&str, &str)]| wire::Component {
         name: name.into(),
@@ -103,7 +103,7 @@ async fn version(State(api): State<Api>) -> ApiResult {
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
-    let mut engine = api.engine.info().await?;
+    let mut engine = api.engine_unchecked().info().await?;
     engine.event_listeners += api.events.listeners();
     let local = api.lifecycle.local();
     let mut out = wire::Info {
@@ -112,7 +112,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
         system_time: crate::time::now().rfc3339(),
         shoal_version: api.version.to_string(),
         swarm: local_out::swarm(&local),
-        ..local_out::info(engine, &api.engine.policy(), version)
+        ..local_out::info(engine, &api.engine_unchecked().policy(), version)
     };
     out.swarm = api.caller.visible(out.swarm);
     if local.control_available {
@@ -197,7 +197,7 @@ async fn login(State(api): State<Api>, Typed(body, _): Typed<wire::AuthConfig>) 
         (true, true) => RegistryAuth::Basic { username, password },
     };
     let registry = registry_host(&server);
-    match api.engine.registry_login(registry, auth).await? {
+    match api.engine_unchecked().registry_login(registry, auth).await? {
         None => Ok(Json(wire::LoginResult {
             status: "Login Succeeded".into(),
             identity_token: identity,

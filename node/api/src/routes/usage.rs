@@ -18,7 +18,7 @@ use shoal_wire::docker::volume::{Volume, VolumeUsage};
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![get("/system/df", ReadSensitive, disk_usage)]
+    vec![get("/system/df", ReadSensitive.admin(), disk_usage)]
 }
 
 /// Counts an object.
@@ -51,7 +51,7 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
     }
     kinds.sort_unstable();
     kinds.dedup();
-    let all = api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
+    let all = api.engine()?.list(ListFilter { all: true, ..ListFilter::default() }).await?;
     let mut out = DiskUsage::default();
     for kind in kinds {
         match kind {
@@ -77,7 +77,7 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
 
 /// A layer counts once, however many images have it.
 fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage<ImageSummary> {
-    let images = api.engine.image_list();
+    let images = api.engine_unchecked().image_list();
     let users = |id: String| containers.iter().filter(|info| info.image_id == id).count();
     let mut layers = BTreeMap::new();
     for image in &images {
@@ -130,7 +130,7 @@ async fn build_cache(api: &Api) -> ApiResult<Usage<CacheRecord>> {
 
 async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
     let mut usage = Usage::default();
-    for volume in api.engine.volume_list(Filters::new()).await? {
+    for volume in api.engine()?.volume_list(Filters::new()).await? {
         let mut row = local_out::volume(&volume);
         let users = volume.used_by.len();
         let data = row.usage_data.insert(VolumeUsage { size: -1, ref_count: users as i64 });
@@ -149,6 +149,6 @@ async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
 pub(super) async fn sizes(api: &Api, info: &ContainerInfo) -> ApiResult<(i64, i64)> {
     let own = tree_bytes(info.upper_dir.clone()).await?;
     // An image may be gone whose container is still there.
-    let image = api.engine.image_inspect(&info.image_id).map_or(0, |image| image.size);
+    let image = api.engine()?.image_inspect(&info.image_id).map_or(0, |image| image.size);
     Ok((own.cast_signed(), own.saturating_add(image).cast_signed()))
 }

@@ -17,18 +17,18 @@ use shoal_wire::docker::volume as wire;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/volumes", Read, list),
-        post("/volumes/create", Write, create),
-        post("/volumes/prune", Write, prune),
-        get("/volumes/{name}", Read, inspect),
-        on(Some(http::Method::PUT), "/volumes/{name}", Write, update),
-        delete("/volumes/{name}", Write, remove),
+        get("/volumes", Read.admin(), list),
+        post("/volumes/create", Write.admin(), create),
+        post("/volumes/prune", Write.admin(), prune),
+        get("/volumes/{name}", Read.admin(), inspect),
+        on(Some(http::Method::PUT), "/volumes/{name}", Write.admin(), update),
+        delete("/volumes/{name}", Write.admin(), remove),
     ]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["name", "label", "dangling", "driver"])?;
-    let volumes = api.caller.visible(api.engine.volume_list_all(filters).await?);
+    let volumes = api.caller.visible(api.engine()?.volume_list_all(filters).await?);
     let volumes = volumes.iter().map(local_out::volume).collect();
     Ok(Json(wire::VolumeList { volumes, warnings: None }).into_response())
 }
@@ -41,12 +41,12 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::VolumeCreat
         crate::routes::absent::UNMANAGED_PLUGINS,
     )?;
     let request = VolumeCreate { name, driver, options: driver_opts, labels };
-    let volume = api.engine.volume_create(request).await?;
+    let volume = api.engine()?.volume_create(request).await?;
     Ok((StatusCode::CREATED, Json(local_out::volume(&volume))).into_response())
 }
 
 async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
-    let volume = api.caller.visible(api.engine.volume_find(&name).await?);
+    let volume = api.caller.visible(api.engine()?.volume_find(&name).await?);
     Ok(Json(local_out::volume(&volume)).into_response())
 }
 
@@ -65,7 +65,7 @@ async fn update(State(api): State<Api>, Path(name): Path<String>, params: Params
 }
 
 async fn remove(State(api): State<Api>, Path(name): Path<String>, params: Params) -> ApiResult {
-    api.engine.volume_remove(&name, params.flag("force")).await?;
+    api.engine()?.volume_remove(&name, params.flag("force")).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -75,7 +75,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         filters.entry("all".to_owned()).or_insert_with(|| vec!["true".to_owned()]);
     }
     let needed = api.images.needs().await?.volumes;
-    let pruned = api.engine.volume_prune(filters, &needed).await?;
+    let pruned = api.engine()?.volume_prune(filters, &needed).await?;
     let deleted = Pruned::Volumes(Some(pruned.removed));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(pruned.reclaimed_bytes) }).into_response())
 }
