@@ -31,8 +31,9 @@ pub use view::{
 };
 pub use watch::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 
+use crate::codec::Setting;
 use crate::rpc::{ErrorCode, RpcError};
-use crate::{Labels, NodeId, NodeRole, TaskId, Timestamp};
+use crate::{CredentialId, Labels, NodeId, NodeRole, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -48,6 +49,9 @@ pub struct ForwardedRequest {
     /// An earlier attempt may have taken effect already.
     pub repeated: bool,
     pub request: ControlRequest,
+    /// What the user has logged in with. `None` is root, so a leader that can't read this must refuse the request.
+    #[serde(default, with = "Setting::<9, 610>")]
+    pub credential: Option<CredentialId>,
 }
 
 /// The one object among `matches` that a user means by `text`.

@@ -163,6 +163,11 @@ object_id!(
 object_id!(ReceiverId);
 object_id!(SilenceId);
 object_id!(DnsNameId);
+object_id!(IdentityId);
+object_id!(
+    /// An invitation, a certificate, a token or a session. It follows from the credential's digest.
+    CredentialId
+);
 object_id!(
     /// A message to a receiver of alerts.
     MessageId

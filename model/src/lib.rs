@@ -20,6 +20,7 @@
 //! * `route_defaults` says how a service is updated where its spec is silent.
 //! * `entrance` holds the ingress nodes that are in service, which DNS records and floating addresses follow.
 //! * `floating` has those addresses, and the orders that nodes get about them.
+//! * `access` holds roles, grants, identities and their credentials.
 //! * `template` expands the placeholders in a spec.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
@@ -38,6 +39,7 @@
 //!   template against that budget.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod access;
 pub mod alert;
 mod author;
@@ -110,7 +112,7 @@ pub mod zone;
 
 pub use author::Author;
 pub use cluster::{Cluster, ClusterSpec};
-pub use id::CertificateId;
+pub use id::{CertificateId, CredentialId, IdentityId};
 pub use id::{
     ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, RaftNodeId, SecretId,
     ServiceId, SessionId, StackId, TaskId, VolumeId,

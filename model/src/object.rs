@@ -31,6 +31,8 @@ macro_rules! with_object_kinds {
             Silence(id: $crate::id::SilenceId) = $crate::alert::Silence, silence, silences;
             Entrance = $crate::entrance::Entrance, entrance, entrances;
             DnsName(id: $crate::id::DnsNameId) = $crate::dns_name::DnsName, dns_name, dns_names;
+            Identity(id: $crate::IdentityId) = $crate::access::Identity, identity, identities;
+            Credential(id: $crate::CredentialId) = $crate::access::Credential, credential, credentials;
             Provider(id: $crate::id::ProviderId) = $crate::access::oidc::Provider, provider, providers;
             SpentToken(id: $crate::id::SpentTokenId) = $crate::access::oidc::SpentToken, spent_token, spent_tokens;
         }
@@ -44,6 +46,7 @@ impl ObjectKey {
             Self::Condition(kind, _) => kind.feature_level(),
             Self::Provider(..) | Self::SpentToken(..) => crate::level::V0_2,
             Self::DnsName(..) => crate::level::V0_2,
+            Self::Identity(..) | Self::Credential(..) => crate::level::V0_2,
             Self::Entrance => crate::level::V0_2,
             Self::Cluster { .. }
             | Self::Certificate(..)

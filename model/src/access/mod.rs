@@ -1,3 +1,18 @@
-//! Who may log in, and what each may do.
+//! Who may do what: roles, grants, identities and their credentials. See docs/reference/identities.md.
+//!
+//! An [`Identity`] has [`Grant`]s, and is proved by a [`Credential`]. A manager looks the credential up for each request,
+//! and makes an [`Access`] of the grants. Every check of rights asks that.
 
-pub mod oidc;
+mod credential;
+mod grant;
+mod identity;
+mod pattern;
+mod rights;
+
+pub use credential::{
+    Credential, CredentialDigest, CredentialKind, CredentialView, LoginRefusal, NewCredential,
+};
+pub use grant::{Grant, GrantChange, Role};
+pub use identity::{Actor, Authenticated, Identity, IdentityKind, IdentityView};
+pub use pattern::{GrantError, HostPattern, PortRange, StackPattern};
+pub use rights::{Access, MissingGrant};

@@ -7,12 +7,15 @@ use super::replacement::Replacement;
 use super::response::Response;
 use super::review::{PlannedChange, Review};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
+use crate::access::{
+    CredentialDigest, CredentialView, Grant, GrantChange, IdentityKind, IdentityView, NewCredential,
+};
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
 use crate::codec::Added;
 use crate::entrance::{EntranceChange, EntranceView, LeaveProgress};
 use crate::error::ReportedError;
-use crate::id::{ReceiverId, SilenceId};
+use crate::id::{CredentialId, IdentityId, ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::redacted::Redacted;
@@ -527,6 +530,60 @@ requests! {
     PlanReplacement(NodeId) -> Replacement;
     /// For which platforms each of these images is built, and where, if the calling node leads the builds.
     PlanBuilds(Vec<WantedBuild>) -> Vec<BuildPlan>;
+    /// All identities, without the digests of their credentials.
+    ListIdentities -> Vec<IdentityView>;
+    CreateIdentity {
+        /// The caller chooses the id, so that a repeated request creates only one identity.
+        id: IdentityId,
+        name: String,
+        kind: IdentityKind,
+        grants: Vec<Grant>,
+        /// `None`: the default for a token, and no end for others.
+        lifetime: Option<std::time::Duration>,
+        /// The invitation of a person, or the token.
+        credential: Option<NewCredential>,
+    } -> IdentityView;
+    /// Gives the person with this name a new invitation, in place of an earlier one.
+    InviteAgain {
+        name: String,
+        invitation: NewCredential,
+    } -> IdentityView;
+    ChangeGrants {
+        name: String,
+        change: GrantChange,
+    } -> IdentityView;
+    /// Removes an identity with its credentials.
+    RemoveIdentity {
+        name: String,
+        /// Any other kind of identity is refused.
+        only_token: bool,
+    } -> ();
+    /// Trades an invitation for a certificate. The answer has only that credential. A manager asks this as root, for a
+    /// stranger.
+    RedeemInvitation {
+        invitation: CredentialDigest,
+        certificate: CredentialDigest,
+        /// See [`crate::access::Credential::device`].
+        device: String,
+    } -> IdentityView;
+    /// Gives an identity a session or a certificate. A manager asks this as root, once a provider has vouched for somebody.
+    IssueCredential {
+        identity_id: IdentityId,
+        credential: NewCredential,
+    } -> CredentialView;
+    /// Gives the caller a session, which ends with the caller's own credential at the latest.
+    OpenSession {
+        digest: CredentialDigest,
+        /// `None`: the default.
+        lifetime: Option<std::time::Duration>,
+    } -> CredentialView;
+    /// Removes the caller's own credential.
+    LogOut -> ();
+    /// Removes a credential of the identity with this name.
+    RemoveCredential {
+        name: String,
+        id: CredentialId,
+    } -> ();
 }
 
 impl ControlRequest {

@@ -6,6 +6,7 @@ use super::progress::{Deployed, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
+use crate::access::{CredentialView, IdentityView};
 use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
@@ -88,6 +89,10 @@ pub enum ControlResponse {
     Replacement(Box<Replacement>),
     /// Part of a list of plans for builds.
     BuildPlans(Vec<BuildPlan>),
+    Identity(Box<IdentityView>),
+    /// Part of a list of identities.
+    Identities(Vec<IdentityView>),
+    Credential(Box<CredentialView>),
 }
 
 /// A value that answers a request.
@@ -217,6 +222,9 @@ response!(Entrance(Box<EntranceView>));
 response!(LeaveProgress(LeaveProgress));
 response!(DnsRecords(Box<RecordsView>));
 response!(Replacement(Box<Replacement>));
+response!(Identity(Box<IdentityView>));
+response!(Identities(Vec<IdentityView>));
+response!(Credential(Box<CredentialView>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

@@ -1,0 +1,178 @@
+//! What proves an identity. The store holds only digests.
+
+use crate::id::{CredentialId, IdentityId};
+use crate::rpc::{ErrorCode, RpcError};
+use crate::{Meta, Timestamp};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::fmt;
+use std::time::Duration;
+
+/// The SHA-256 of what a client shows. Each way to show something has digests of its own, so that a certificate, which is
+/// public, is worth nothing as a token.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialDigest([u8; 32]);
+
+impl CredentialDigest {
+    /// For the whole text of a token or of a session.
+    pub fn of_token(text: &str) -> Self {
+        Self::of("token", text.as_bytes())
+    }
+
+    /// For the secret of an invitation.
+    pub fn of_invitation(text: &str) -> Self {
+        Self::of("invitation", text.as_bytes())
+    }
+
+    /// For a client's certificate. It proves something only after a handshake in which the client has used its key.
+    pub fn of_certificate(der: &[u8]) -> Self {
+        Self::of("certificate", der)
+    }
+
+    /// The id of the credential with this digest. It is no secret, and shows nothing of the digest.
+    pub fn id(&self) -> CredentialId {
+        let Self(hash) = Self::of("id", &self.0);
+        CredentialId::from_bits(
+            hash.iter().take(16).fold(0, |bits, &byte| bits << 8 | u128::from(byte)),
+        )
+    }
+
+    fn of(domain: &str, bytes: &[u8]) -> Self {
+        Self(
+            Sha256::new()
+                .chain_update(domain)
+                .chain_update([0_u8])
+                .chain_update(bytes)
+                .finalize()
+                .into(),
+        )
+    }
+}
+
+impl fmt::Debug for CredentialDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[digest]")
+    }
+}
+
+/// How a credential is shown, and what it is good for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CredentialKind {
+    /// Good for nothing but being traded for a certificate, once.
+    Invitation,
+    /// A person's login on one computer.
+    Certificate,
+    /// The one credential of an identity for a machine.
+    Token,
+    /// A short-lived token for a browser, or for a login through a provider.
+    Session,
+}
+
+impl CredentialKind {
+    /// The word in lists and messages.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Invitation => "invitation",
+            Self::Certificate => "certificate",
+            Self::Token => "token",
+            Self::Session => "session",
+        }
+    }
+}
+
+/// One proof of an identity. It never changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credential {
+    /// [`CredentialDigest::id`].
+    pub id: CredentialId,
+    pub meta: Meta,
+    pub identity_id: IdentityId,
+    pub kind: CredentialKind,
+    pub digest: CredentialDigest,
+    /// Only a certificate may have none.
+    pub expires_at: Option<Timestamp>,
+    /// Who it is, as the provider of the login says.
+    pub subject: Option<String>,
+    /// The computer that has the certificate, as its client says.
+    pub device: Option<String>,
+    /// The credential with which this session was opened. It ends with that one.
+    pub parent: Option<CredentialId>,
+    /// The invitation for which this certificate was traded.
+    pub invitation: Option<CredentialId>,
+}
+
+/// A credential that is to be stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewCredential {
+    pub kind: CredentialKind,
+    pub digest: CredentialDigest,
+    /// `None`: the default of its kind.
+    pub lifetime: Option<Duration>,
+    /// See [`Credential::subject`].
+    pub subject: Option<String>,
+}
+
+/// A [`Credential`] without its digest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialView {
+    pub id: CredentialId,
+    pub kind: CredentialKind,
+    pub created_at: Timestamp,
+    pub expires_at: Option<Timestamp>,
+    pub subject: Option<String>,
+    pub device: Option<String>,
+}
+
+impl From<&Credential> for CredentialView {
+    fn from(credential: &Credential) -> Self {
+        Self {
+            id: credential.id,
+            kind: credential.kind,
+            created_at: credential.meta.created_at,
+            expires_at: credential.expires_at,
+            subject: credential.subject.clone(),
+            device: credential.device.clone(),
+        }
+    }
+}
+
+/// Why a credential gives no access.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LoginRefusal {
+    #[error(
+        "this login is not known: it has expired or was removed; log in again, or ask an admin for \
+         a new invitation or token"
+    )]
+    Unknown,
+    #[error("this login has expired: log in again, or ask an admin for a new invitation or token")]
+    Expired,
+    /// The manager may have missed the removal of the credential.
+    #[error(
+        "this manager is out of touch with the leader, and can't check logins: try another one, or \
+         use the socket on a manager"
+    )]
+    OutOfTouch,
+}
+
+impl From<LoginRefusal> for RpcError {
+    fn from(refusal: LoginRefusal) -> Self {
+        let code = match refusal {
+            LoginRefusal::Unknown | LoginRefusal::Expired => ErrorCode::PermissionDenied,
+            LoginRefusal::OutOfTouch => ErrorCode::Unavailable,
+        };
+        Self::new(code, refusal.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn same_bytes_are_another_credential_when_shown_in_another_way() {
+        let token = CredentialDigest::of_token("abc").id();
+        assert_ne!(token, CredentialDigest::of_certificate(b"abc").id());
+        assert_ne!(token, CredentialDigest::of_invitation("abc").id());
+        assert_eq!(token, CredentialDigest::of_token("abc").id());
+    }
+}

@@ -1,0 +1,84 @@
+//! Roles, and the grants that give them.
+
+use super::pattern::{GrantError, HostPattern, PortRange, StackPattern, quoted};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// What somebody may do in a stack. Each role includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Role {
+    /// Sees state and logs, but no environment.
+    Viewer,
+    /// Changes and enters its stacks, and so has their secrets.
+    Deployer,
+    /// Is root on every node.
+    Admin,
+}
+
+impl Role {
+    /// The word that users write.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Deployer => "deployer",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl FromStr for Role {
+    type Err = GrantError;
+
+    fn from_str(text: &str) -> Result<Self, GrantError> {
+        let mut roles = [Self::Viewer, Self::Deployer, Self::Admin].into_iter();
+        roles.find(|role| role.as_str() == text).ok_or_else(|| GrantError::Role(quoted(text)))
+    }
+}
+
+/// A role in some stacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub role: Role,
+    /// Empty for an admin, whose role holds everywhere.
+    pub stacks: Vec<StackPattern>,
+    /// The host names that the routes of those stacks may claim. Only a deployer has any.
+    pub hosts: Vec<HostPattern>,
+    /// The ports that the services of those stacks may publish. Only a deployer has any.
+    pub ports: Vec<PortRange>,
+}
+
+impl Grant {
+    /// A grant without host names and ports.
+    pub const fn new(role: Role, stacks: Vec<StackPattern>) -> Self {
+        Self { role, stacks, hosts: Vec::new(), ports: Vec::new() }
+    }
+
+    /// Whether the grant holds in the stack with this name.
+    pub fn covers(&self, stack: &str) -> bool {
+        self.role == Role::Admin || self.stacks.iter().any(|pattern| pattern.matches(stack))
+    }
+}
+
+/// A change of an identity's grants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GrantChange {
+    /// A grant with the same role and stacks gets the host names and ports. Without one, the grant is added.
+    Add(Grant),
+    /// Takes something from the grants that have this role and name these stacks. With host names or ports, it takes
+    /// only those. Otherwise it takes the stacks, or without any the whole grants.
+    Remove {
+        /// `None`: grants of any role.
+        role: Option<Role>,
+        /// Empty: grants for any stacks.
+        stacks: Vec<StackPattern>,
+        hosts: Vec<HostPattern>,
+        ports: Vec<PortRange>,
+    },
+}

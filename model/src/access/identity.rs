@@ -1,0 +1,83 @@
+//! The people and machines that may log in, and the caller that one of them becomes.
+
+use super::credential::{CredentialKind, CredentialView};
+use super::grant::Grant;
+use super::rights::Access;
+use crate::id::{CredentialId, IdentityId};
+use crate::{Meta, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Somebody who may log in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub id: IdentityId,
+    pub meta: Meta,
+    /// Unique among the identities of all kinds.
+    pub name: String,
+    pub kind: IdentityKind,
+    pub grants: Arc<[Grant]>,
+    /// From then on none of its credentials count. A token always has one.
+    pub expires_at: Option<Timestamp>,
+}
+
+impl Identity {
+    /// Its rights.
+    pub fn access(&self) -> Access {
+        Access::new(self.name.as_str(), Arc::clone(&self.grants))
+    }
+}
+
+/// How an identity gets its credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IdentityKind {
+    /// Trades an invitation for a certificate, on each computer.
+    Person,
+    /// Has one token from the start.
+    Token,
+}
+
+/// An identity with its credentials that have not expired.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdentityView {
+    pub identity: Identity,
+    pub credentials: Vec<CredentialView>,
+}
+
+/// On whose behalf a node asks the managers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Actor {
+    /// The store records it as the author of any change.
+    pub name: String,
+    /// The leader looks the rights up by this. `None` is root.
+    pub credential: Option<CredentialId>,
+}
+
+impl Actor {
+    /// Somebody with all rights.
+    pub fn root(name: impl Into<String>) -> Self {
+        Self { name: name.into(), credential: None }
+    }
+}
+
+/// The result of looking a valid credential up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Authenticated {
+    pub credential: CredentialId,
+    pub kind: CredentialKind,
+    pub access: Arc<Access>,
+    /// The earlier of the credential's and the identity's expiry.
+    pub expires_at: Option<Timestamp>,
+    /// Who it is, as the provider of the login says. Many people may share such an identity.
+    pub subject: Option<String>,
+}
+
+impl Authenticated {
+    /// The caller as the managers know it. Its name is that of the identity, followed by `/` and the subject if there is one.
+    pub fn actor(&self) -> Actor {
+        let name = self.access.name();
+        let name =
+            self.subject.as_ref().map_or_else(|| name.to_owned(), |who| format!("{name}/{who}"));
+        Actor { name, credential: Some(self.credential) }
+    }
+}
