@@ -25,4 +25,7 @@ pub enum Target {
     Port { container_id: ContainerId, port: u16 },
     /// Docker's API, reduced to builds. Only a cluster of level 9 is sent this.
     Builder,
+    /// [`Self::Api`] for a caller who is not an admin: no exec may have more privileges than its container. Only a node of
+    /// level 9 is sent this.
+    UnprivilegedApi,
 }

@@ -91,6 +91,8 @@ pub(crate) struct Needs {
 pub(crate) enum Confinement {
     /// The execs and files of this task.
     Task(TaskId),
+    /// The same for somebody who is not an admin: no exec may be privileged.
+    UnprivilegedTask(TaskId),
     Builds,
 }
 

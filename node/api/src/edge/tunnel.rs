@@ -89,6 +89,9 @@ impl TaskTunnels {
         let author = printable(&author, AUTHOR_CHARS_MAX);
         let (container_id, port) = match target {
             Target::Api => return self.open_api(&author, Confinement::Task(task_id)).await,
+            Target::UnprivilegedApi => {
+                return self.open_api(&author, Confinement::UnprivilegedTask(task_id)).await;
+            }
             Target::Builder => return self.open_api(&author, Confinement::Builds).await,
             Target::Port { container_id, port } => (container_id, port),
         };
@@ -153,6 +156,7 @@ pub(crate) async fn confine(
 ) -> ApiResult<()> {
     match confinement {
         Confinement::Task(task_id) => confine_to_task(engine, task_id, path).await,
+        Confinement::UnprivilegedTask(task_id) => confine_unprivileged(engine, task_id, path).await,
         Confinement::Builds => confine_to_builds(method, path),
     }
 }
@@ -186,6 +190,21 @@ async fn confine_to_task(engine: &EngineHandle, task_id: TaskId, path: &str) -> 
     let closed = "only the execs and files of a task's containers can be reached from another node";
     let container_id = container_id.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, closed))?;
     require_owner(engine, task_id, container_id).await
+}
+
+/// As [`confine_to_task`], but what belongs to another task does not exist, and neither does an admin's privileged exec.
+async fn confine_unprivileged(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
+    let missing = || ApiError::not_found(format!("task {task_id} has no such container or exec"));
+    match confine_to_task(engine, task_id, path).await {
+        Err(err) if err.status().is_client_error() => return Err(missing()),
+        confined => confined?,
+    }
+    if let ["", "exec", id, _] = path.split('/').collect::<Vec<_>>()[..]
+        && engine.exec_inspect(id).await?.config.privileged
+    {
+        return Err(missing());
+    }
+    Ok(())
 }
 
 async fn require_owner(engine: &EngineHandle, task_id: TaskId, id: ContainerId) -> ApiResult<()> {

@@ -1,6 +1,7 @@
 //! Container input and output.
 
 use crate::body::Typed;
+use crate::caller::Confinement;
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::{container_in, container_out, host_in};
 use crate::edge::table::{Route, get, post};
@@ -92,6 +93,12 @@ async fn exec_create(
     Typed(body, at): Typed<ExecCreate>,
 ) -> ApiResult {
     let config = container_in::exec_config(body, &at)?;
+    if config.privileged && matches!(api.caller.confinement, Some(Confinement::UnprivilegedTask(_)))
+    {
+        let text =
+            "permission denied: `Privileged` needs the role `admin`: leave out `--privileged`";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
     let exec_id = api.engine()?.exec_create(&id, config).await?;
     Ok((StatusCode::CREATED, Json(IdResponse { id: exec_id })).into_response())
 }
