@@ -21,6 +21,7 @@
 //! * `entrance` holds the ingress nodes that are in service, which DNS records and floating addresses follow.
 //! * `floating` has those addresses, and the orders that nodes get about them.
 //! * `access` holds roles, grants, identities and their credentials.
+//! * `redact` removes what may hold a password from the values that viewers and the read-only socket get.
 //! * `template` expands the placeholders in a spec.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
@@ -84,6 +85,8 @@ pub mod probe;
 pub mod query;
 pub mod quote;
 pub mod reach;
+mod recorded_stack;
+pub mod redact;
 mod redacted;
 pub mod reference;
 pub mod release;
@@ -122,6 +125,7 @@ pub use netstate::NetState;
 pub use network::{AddressLease, Attachment, Endpoint, Network, NetworkSpec};
 pub use node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus};
 pub use opaque::Opaque;
+pub use recorded_stack::{RecordedStack, is_named_after};
 pub use resources::Resources;
 pub use role::NodeRole;
 pub use secret::Secret;

@@ -23,8 +23,7 @@ pub const NET_CHANGES_PER_MESSAGE_MAX: usize = 2_000;
 /// Lower ports belong to services such as DNS. A worker's report never closes one of them to other nodes' containers.
 pub const GUARDED_PORT_MIN: u16 = 1_024;
 
-/// The label of a service or container with the name of its stack.
-pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+pub use crate::recorded_stack::STACK_LABEL;
 
 /// A message of the network feed from the node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

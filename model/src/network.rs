@@ -185,6 +185,16 @@ pub struct Network {
     pub spec: NetworkSpec,
     /// The allocated subnets.
     pub subnets: Subnets,
+    /// Set by the store. Read it with [`Self::stack`].
+    #[serde(default, with = "crate::codec::Added::<9, 632>")]
+    pub stack: crate::RecordedStack,
+}
+
+impl Network {
+    /// The stack that the network belongs to.
+    pub fn stack(&self) -> Option<&str> {
+        self.stack.name(&self.spec.labels)
+    }
 }
 
 /// The blocks of a network's addresses that one node may use. One object per (network, node); it exists as long as

@@ -63,6 +63,9 @@ pub struct Secret {
     pub newest: Revision,
     /// The earlier revisions that a task or a rollback may need, oldest first.
     pub older: Vec<Revision>,
+    /// Set by the store. Read it with [`Self::stack`].
+    #[serde(default, with = "crate::codec::Added::<9, 633>")]
+    pub stack: crate::RecordedStack,
 }
 
 /// A secret or a config as a file in a container, or a secret as a variable of its processes.
@@ -199,6 +202,11 @@ impl fmt::Display for OnChange {
 }
 
 impl Secret {
+    /// The stack that the secret or config belongs to.
+    pub fn stack(&self) -> Option<&str> {
+        self.stack.name(&self.spec.labels)
+    }
+
     /// The pinned revision, or the next one that is kept. A change in place keeps no older one, so it reaches all tasks.
     pub fn revision(&self, pinned: u64) -> &Revision {
         self.older.iter().find(|revision| revision.number >= pinned).unwrap_or(&self.newest)

@@ -160,9 +160,17 @@ pub struct Service {
     /// Which defaults fill in what its spec leaves open.
     #[serde(default, with = "crate::codec::Added::<9, 225>")]
     pub defaults: Defaults,
+    /// Set by the store. Read it with [`Self::stack`].
+    #[serde(default, with = "crate::codec::Added::<9, 630>")]
+    pub stack: crate::RecordedStack,
 }
 
 impl Service {
+    /// The stack that the service belongs to.
+    pub fn stack(&self) -> Option<&str> {
+        self.stack.name(&self.spec.labels)
+    }
+
     /// The trial of the current spec, if there is one.
     pub fn canary(&self) -> Option<Canary> {
         self.update_status.as_ref()?.canary

@@ -1,8 +1,8 @@
 //! Stacks: the versions that users have deployed, and how far the newest has come.
 //!
 //! A version is a row of [`StackPart`]s, because it may not fit into one Raft entry. Parts have no effect until the
-//! [`Stack`] names their deployment, and that one write makes the whole version count. Which objects belong to a stack
-//! is decided by Docker's label alone.
+//! [`Stack`] names their deployment, and that one write makes the whole version count. An object belongs to the stack
+//! that the store has [recorded](crate::RecordedStack) for it.
 
 use crate::codec::{Added, Setting};
 use crate::redacted::Redacted;
@@ -101,6 +101,9 @@ pub struct Deployment {
     /// It has a meaning only with [`DeployOptions::canary`].
     #[serde(default, with = "Added::<9, 243>")]
     pub canary_stage: CanaryStage,
+    /// Somebody who is no admin has made it. Each of its steps is then held to what a deployer of the stack may do.
+    #[serde(default, with = "Setting::<9, 635>")]
+    pub is_confined: bool,
 }
 
 /// The return of a deployment's services to the versions that they had before it.

@@ -381,9 +381,17 @@ pub struct Task {
     /// if the task was made below feature level 9.
     #[serde(default, with = "Added::<9, 283>")]
     pub version: u64,
+    /// Set by the store. Read it with [`Self::stack`].
+    #[serde(default, with = "Added::<9, 631>")]
+    pub stack: crate::RecordedStack,
 }
 
 impl Task {
+    /// The stack that the task's service belongs to.
+    pub fn stack(&self) -> Option<&str> {
+        self.stack.name(&self.spec.container.labels)
+    }
+
     /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a one-off task.
     pub fn name(&self) -> String {
         match (self.slot, self.node_id) {

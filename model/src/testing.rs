@@ -81,6 +81,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         history: History::default(),
         runs: Runs::default(),
         defaults: Default::default(),
+        stack: Default::default(),
     }
 }
 
@@ -135,6 +136,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         one_off: None,
         route_ports: Vec::new(),
         version: 0,
+        stack: service.stack.clone(),
     }
 }
 

@@ -65,6 +65,7 @@ impl Context {
             ControlRequest::UpdateService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListTasks(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::MayEnter(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetTask(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CreateOneOff(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveOneOff(it) => it.handle(call).await?.into_frames(),

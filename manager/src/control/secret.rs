@@ -22,7 +22,13 @@ pub(super) fn shown(secret: &Secret, config_data: bool) -> Secret {
     let is_shown = config_data && secret.spec.kind == SecretKind::Config;
     let data = if is_shown { secret.newest.data.clone() } else { Redacted(Vec::new()) };
     let newest = Revision { number: secret.newest.number, data };
-    Secret { spec: secret.spec.clone(), newest, older: Vec::new(), ..*secret }
+    Secret {
+        spec: secret.spec.clone(),
+        newest,
+        older: Vec::new(),
+        stack: secret.stack.clone(),
+        ..*secret
+    }
 }
 
 impl Handler for CreateSecret {

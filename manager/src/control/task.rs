@@ -5,7 +5,7 @@ use crate::rules::{Failure, one_off};
 use crate::store::State;
 use shoal_model::Task;
 use shoal_model::control::request::{
-    CreateOneOff, GetTask, ListRepairedTasks, ListTasks, RemoveOneOff,
+    CreateOneOff, GetTask, ListRepairedTasks, ListTasks, MayEnter, RemoveOneOff,
 };
 use std::sync::Arc;
 
@@ -41,6 +41,14 @@ impl Handler for GetTask {
         let Call { state, .. } = call;
         let task = state.task(id).ok_or_else(|| Failure::not_found("task", id))?;
         Ok(Task::clone(task))
+    }
+}
+
+/// `rules::access` has refused whoever may not.
+impl Handler for MayEnter {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self(id) = self;
+        call.state.task(id).map(drop).ok_or_else(|| Failure::not_found("task", id))
     }
 }
 

@@ -224,6 +224,7 @@ fn make_ingress(
         StoreAction::Create(Object::Network(Box::new(Network {
             id: NetworkId::from_bits(ids.bits()),
             meta: Meta::default(),
+            stack: Default::default(),
             spec,
             subnets,
         })))

@@ -36,6 +36,7 @@ pub(crate) fn creation(
     let network = Network {
         id,
         meta: Meta::default(),
+        stack: Default::default(),
         spec: spec.clone(),
         subnets: allocator::subnets::choose(state, cluster, spec)?,
     };

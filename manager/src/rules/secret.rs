@@ -20,7 +20,14 @@ pub(crate) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<Stor
     let CreateSecret { id, spec, data } = request.clone();
     validate::secret(&spec, &data.0)?;
     let newest = Revision { number: 1, data };
-    let secret = Secret { id, meta: Meta::default(), spec: *spec, newest, older: Vec::new() };
+    let secret = Secret {
+        id,
+        meta: Meta::default(),
+        spec: *spec,
+        newest,
+        older: Vec::new(),
+        stack: Default::default(),
+    };
     let kind = secret.spec.kind;
     let name = &request.spec.name;
     match state.secret_by_name(kind, name) {

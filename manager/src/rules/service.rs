@@ -175,6 +175,7 @@ pub(crate) fn creation(
         automation: Default::default(),
         history: History::default(),
         runs: Runs { handled_until, log: Vec::new() },
+        stack: Default::default(),
     };
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(StoreAction::Create(Object::Service(Box::new(service))));

@@ -23,6 +23,7 @@ impl State {
     ) -> Outcome {
         let version = Version(index);
         let feature_level = self.feature_level;
+        let had_records = self.records_stacks();
         let mut transaction = Transaction::new(self, version, command);
         let result = command.actions.iter().try_for_each(|action| transaction.perform(action));
         let outcome = match result {
@@ -36,6 +37,9 @@ impl State {
                 Outcome::Rejected(rejection)
             }
         };
+        if !had_records && self.records_stacks() {
+            self.record_all_stacks();
+        }
         self.version = version;
         outcome
     }

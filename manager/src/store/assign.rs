@@ -11,7 +11,8 @@ use shoal_model::spec::OnPartition;
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
-    NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId, template,
+    NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
+    is_named_after, template,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -145,7 +146,11 @@ impl Transaction<'_> {
             return Err(Rejection::Exists(ObjectKey::Volume(id)));
         }
         let plugins = self.state.node(node_id).map_or(&[][..], |node| node.volume_plugins());
-        let volume = Volume::for_task(id, name, node_id, &task.spec, plugins);
+        let mut volume = Volume::for_task(id, name, node_id, &task.spec, plugins);
+        // An external volume is not the stack's only because one of its tasks was the first to mount it.
+        if task.stack().is_some_and(|stack| is_named_after(name, stack)) {
+            volume.stack = task.stack.clone();
+        }
         self.insert(volume);
         Ok(id)
     }

@@ -18,6 +18,7 @@ pub mod invariants;
 mod kinds;
 mod networks;
 mod nodes;
+mod ownership;
 mod placement;
 mod removals;
 mod repositories;

@@ -35,7 +35,9 @@ impl<'a> Transaction<'a> {
         *object.meta_mut() =
             Meta { version: self.version, updated_at: self.time, ..*object.meta() };
         let key = object.key();
-        let before = self.state.put(object.into_entity());
+        let mut entity = object.into_entity();
+        self.state.keep_stack(&mut entity);
+        let before = self.state.put(entity);
         self.touched.push((key, before));
     }
 

@@ -584,6 +584,8 @@ requests! {
         name: String,
         id: CredentialId,
     } -> ();
+    /// Succeeds if the caller may run commands in this task, copy its files and reach its ports. Nothing is written.
+    MayEnter(TaskId) -> ();
 }
 
 impl ControlRequest {

@@ -70,6 +70,9 @@ pub struct Volume {
     /// that it does not undo the user's commands.
     pub declared: VolumePolicy,
     pub status: VolumeStatus,
+    /// Set by the store. Read it with [`Self::stack`].
+    #[serde(default, with = "crate::codec::Added::<9, 634>")]
+    pub stack: crate::RecordedStack,
 }
 
 /// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.
@@ -104,7 +107,13 @@ impl Volume {
             policy: VolumePolicy::default(),
             declared: VolumePolicy::default(),
             status: VolumeStatus::default(),
+            stack: crate::RecordedStack::Pending,
         }
+    }
+
+    /// The stack that the volume belongs to.
+    pub fn stack(&self) -> Option<&str> {
+        self.stack.name(&self.labels)
     }
 
     /// The volume that a task's mount makes on a node with these plugins.

@@ -57,6 +57,7 @@ fn network() -> Network {
     Network {
         id: NETWORK,
         meta: Meta::default(),
+        stack: Default::default(),
         spec: NetworkSpec { name: "backend".to_owned(), ..NetworkSpec::default() },
         subnets: Subnets {
             ipv4: subnet,

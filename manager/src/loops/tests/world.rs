@@ -480,6 +480,7 @@ impl World {
         let network = Network {
             id: NetworkId::from_bits(self.ids.bits()),
             meta: Meta::default(),
+            stack: Default::default(),
             subnets: allocator::subnets::choose(&self.state, cluster, &spec).unwrap(),
             spec,
         };

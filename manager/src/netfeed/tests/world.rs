@@ -221,6 +221,7 @@ pub(super) fn network(number: u128) -> StoreAction {
     create(Object::Network(Box::new(Network {
         id: network_id(number),
         meta: Meta::default(),
+        stack: Default::default(),
         spec: NetworkSpec {
             name: match number {
                 INGRESS => INGRESS_NETWORK.to_owned(),

@@ -123,6 +123,7 @@ impl<'a> TaskFactory<'a> {
             one_off: None,
             route_ports: self.route_ports.clone(),
             version: service.version_of_new_tasks(),
+            stack: service.stack.clone(),
         }
     }
 }

@@ -225,6 +225,7 @@ pub(super) fn network(id: u128, name: &str) -> Network {
     Network {
         id: NetworkId::from_bits(id),
         meta: Meta::default(),
+        stack: Default::default(),
         spec: NetworkSpec {
             name: name.to_owned(),
             attachable: true,

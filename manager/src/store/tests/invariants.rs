@@ -44,7 +44,14 @@ fn a_service_names_a_secret_by_its_real_name() {
     let labels = Labels::new();
     let spec = SecretSpec { kind, name, labels, templated: false, on_change: OnChange::Restart };
     let newest = Revision { number: 1, data: Redacted(vec![1]) };
-    let secret = Secret { id, meta: Meta::default(), spec, newest, older: Vec::new() };
+    let secret = Secret {
+        id,
+        meta: Meta::default(),
+        spec,
+        newest,
+        older: Vec::new(),
+        stack: Default::default(),
+    };
     let user = |name: &str| {
         let name = name.to_owned();
         let target = String::new();

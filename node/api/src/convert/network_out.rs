@@ -114,7 +114,13 @@ pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
         let vip = |vips: &[ServiceVip]| vips.iter().find(|vip| vip.network_id == id).copied();
         let ends = state.endpoints.values();
         NetworkView {
-            network: Network { id, meta: Meta::default(), spec, subnets: network.subnets },
+            network: Network {
+                id,
+                meta: Meta::default(),
+                spec,
+                subnets: network.subnets,
+                stack: Default::default(),
+            },
             leases: Vec::new(),
             services: services
                 .map(|service| (service.id, service.name.clone(), vip(&service.vips)))

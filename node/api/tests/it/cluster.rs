@@ -125,6 +125,7 @@ impl State {
         let network = Network {
             id,
             meta: self.next(),
+            stack: Default::default(),
             spec,
             subnets: Subnets { ipv4, gateway, range: ipv4, ipv6: None, gateway_ipv6: None },
         };

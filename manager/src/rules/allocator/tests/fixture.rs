@@ -97,7 +97,8 @@ impl Fixture {
         spec: NetworkSpec,
     ) -> Result<&Network, AllocationError> {
         let subnets = subnets::choose(&self.state, self.cluster(), &spec)?;
-        let network = Network { id, meta: Meta::default(), spec, subnets };
+        let network =
+            Network { id, meta: Meta::default(), spec, subnets, stack: Default::default() };
         self.apply(vec![StoreAction::Create(Object::Network(Box::new(network)))]);
         Ok(self.state.network(id).unwrap())
     }

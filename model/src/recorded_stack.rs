@@ -1,0 +1,49 @@
+//! The stack that an object belongs to, as the store has recorded it.
+
+use crate::Labels;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Docker's label with the name of a stack.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// The stack of a service, task, network, secret or volume. It decides who may see and change the object.
+///
+/// Docker's label only asks for a stack. The store records it when the object is created, and keeps it through every
+/// update, whatever the update says.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum RecordedStack {
+    /// The object is not stored yet, or the cluster is below feature level 9. Its label counts until then.
+    #[default]
+    Pending,
+    /// The object belongs to no stack.
+    Outside,
+    /// The object belongs to the stack of this name.
+    In(Arc<str>),
+}
+
+impl RecordedStack {
+    /// The record for an object of this stack, or of none.
+    pub fn of(stack: Option<&str>) -> Self {
+        stack.map_or(Self::Outside, |name| Self::In(name.into()))
+    }
+
+    /// The stack that Docker's label asks for.
+    pub fn asked_by(labels: &Labels) -> Option<&str> {
+        labels.get(STACK_LABEL).map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// The name of the stack. `labels` are those of the object.
+    pub fn name<'a>(&'a self, labels: &'a Labels) -> Option<&'a str> {
+        match self {
+            Self::Pending => Self::asked_by(labels),
+            Self::Outside => None,
+            Self::In(name) => Some(name),
+        }
+    }
+}
+
+/// Whether `name` has the form that a stack gives the names of its objects, `STACK_NAME`.
+pub fn is_named_after(name: &str, stack: &str) -> bool {
+    name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
+}

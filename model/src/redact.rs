@@ -1,0 +1,586 @@
+//! Removes everything that may hold a password from the managers' values, for viewers and for the read-only socket.
+//!
+//! Each function builds a new value from the fields that are known to be harmless. A field that is added later is
+//! therefore hidden until somebody lists it here, or else fails to compile. Labels are shown, because discovery needs
+//! them. The errors of tasks are not, because they quote commands, mount options and probes' output.
+
+use crate::automation::{Automation, Note};
+use crate::certificate::{AcmeSettings, Certificate, Issuers};
+use crate::cluster::{JoinSecret, Redacted, RootCa};
+use crate::control::{
+    Explanation, MemberView, NodeRefusal, Phase, RouteView, ServiceProgress, ServiceView,
+    StackView, Standing, TaskExplanation, TaskFailure, WatchEvent,
+};
+use crate::dns_name::{NameView, RecordsView};
+use crate::placement::{FailedMove, Rebalance};
+use crate::probe::ProbeKind;
+use crate::quote::Quote;
+use crate::route::{ForwardAuth, LabelOptions, RegexRedirect, RouteOptions, RouteSpec};
+use crate::route_options::{ErrorPages, PageSource, RequestHeader};
+use crate::secret::Revision;
+use crate::service::UpdateStatus;
+use crate::spec::{ContainerSpec, LogDriver, Mount, MountKind};
+use crate::stack::{Fate, Member, Stage, StayReason};
+use crate::task::{ExitRecord, Refusal};
+use crate::volume::checks::StateRehearsals;
+use crate::volume::policy::ClusterBackupPolicy;
+use crate::volume::rehearsal::Rehearsals;
+use crate::volume::status::Backups;
+use crate::volume::{BackupPolicy, Repository, VolumePolicy, VolumeStatus};
+use crate::{
+    Cluster, ClusterSpec, Labels, Secret, Service, ServiceSpec, Task, TaskSpec, TaskStatus, Volume,
+};
+use std::sync::Arc;
+
+/// Stands for a text that is not empty, so that a reader can still tell that there was an error.
+const HIDDEN: &str = "hidden from read-only access";
+
+/// A value that has a form for those who may only look.
+pub trait Redact {
+    /// The value without anything that may hold a password.
+    #[must_use]
+    fn redacted(self) -> Self;
+}
+
+/// What a reader gets in place of a text that may hold a password.
+pub fn hidden(text: &str) -> String {
+    if text.is_empty() { String::new() } else { HIDDEN.to_owned() }
+}
+
+impl<T: Redact> Redact for Vec<T> {
+    fn redacted(self) -> Self {
+        self.into_iter().map(T::redacted).collect()
+    }
+}
+
+impl<T: Redact> Redact for Box<T> {
+    fn redacted(self) -> Self {
+        Self::new((*self).redacted())
+    }
+}
+
+impl<T: Redact + Clone> Redact for Arc<T> {
+    fn redacted(self) -> Self {
+        Self::new(Self::unwrap_or_clone(self).redacted())
+    }
+}
+
+impl Redact for crate::entrance::EntranceView {
+    fn redacted(mut self) -> Self {
+        for floating in &mut self.floating {
+            floating.quote = Quote::default();
+        }
+        self
+    }
+}
+
+impl Redact for WatchEvent {
+    fn redacted(self) -> Self {
+        match self {
+            Self::Service(it) => Self::Service(it.redacted()),
+            Self::Task(it, networks) => Self::Task(it.redacted(), networks),
+            Self::Volume(it) => Self::Volume(it.redacted()),
+            Self::Secret(it) => Self::Secret(it.redacted()),
+            Self::Reset
+            | Self::Node(_)
+            | Self::Network(_)
+            | Self::Removed(..)
+            | Self::Synced(_) => self,
+        }
+    }
+}
+
+impl Redact for Cluster {
+    fn redacted(self) -> Self {
+        let root = |root: RootCa| RootCa { key_der: Redacted(Vec::new()), ..root };
+        let token = |token: JoinSecret| JoinSecret { secret: Redacted(String::new()), ..token };
+        Self {
+            id: self.id,
+            meta: self.meta,
+            // The address and the options of an external authority may hold credentials.
+            spec: ClusterSpec { external_cas: Vec::new(), ..self.spec },
+            root_ca: root(self.root_ca),
+            worker_secret: token(self.worker_secret),
+            manager_secret: token(self.manager_secret),
+            last_raft_id: self.last_raft_id,
+            former_fence: self.former_fence,
+            slowdown: self.slowdown,
+            unlock_key: None,
+            root_rotation: None,
+            next_unlock_key: None,
+            version_before_key: None,
+            former_managers: self.former_managers,
+            single_use_tokens: Vec::new(),
+            backup_policy: self.backup_policy.map(|policy| ClusterBackupPolicy {
+                repository: policy.repository.redacted(),
+                ..policy
+            }),
+            backups: self.backups.redacted(),
+            rehearsals: self.rehearsals.redacted(),
+        }
+    }
+}
+
+impl Redact for ServiceView {
+    fn redacted(self) -> Self {
+        Self {
+            service: self.service.redacted(),
+            running_tasks: self.running_tasks,
+            desired_tasks: self.desired_tasks,
+            completed_tasks: self.completed_tasks,
+            crash_looping_tasks: self.crash_looping_tasks,
+        }
+    }
+}
+
+impl Redact for Service {
+    fn redacted(self) -> Self {
+        let status =
+            |status: UpdateStatus| UpdateStatus { message: hidden(&status.message), ..status };
+        Self {
+            id: self.id,
+            meta: self.meta,
+            spec: self.spec.redacted(),
+            previous_spec: self.previous_spec.map(Redact::redacted),
+            spec_version: self.spec_version,
+            update_status: self.update_status.map(status),
+            vips: self.vips,
+            ports: self.ports,
+            pending_delete: self.pending_delete,
+            rebalance: self.rebalance.redacted(),
+            rerun_at: self.rerun_at,
+            automation: self.automation.redacted(),
+            history: Default::default(),
+            runs: self.runs,
+            defaults: self.defaults,
+            stack: self.stack,
+        }
+    }
+}
+
+impl Redact for Automation {
+    fn redacted(self) -> Self {
+        // A problem may quote a registry.
+        let note = |note: Note| {
+            if note.is_problem { Note { text: hidden(&note.text), ..note } } else { note }
+        };
+        Self {
+            scaling: self.scaling.map(note),
+            following: self.following.map(note),
+            rolled_back: self.rolled_back,
+        }
+    }
+}
+
+impl Redact for Rebalance {
+    fn redacted(self) -> Self {
+        let failure =
+            self.failure.map(|failure| FailedMove { reason: hidden(&failure.reason), ..failure });
+        Self { requested_at: self.requested_at, current: self.current, moved: self.moved, failure }
+    }
+}
+
+impl Redact for ServiceSpec {
+    fn redacted(mut self) -> Self {
+        // Docker's client gives the command of a probe as a label.
+        for kind in [ProbeKind::Readiness, ProbeKind::Liveness] {
+            self.labels.remove(kind.label());
+        }
+        Self {
+            name: self.name,
+            labels: self.labels,
+            task: self.task.redacted(),
+            mode: self.mode,
+            update: self.update,
+            rollback: self.rollback,
+            has_rollback: self.has_rollback,
+            drain_timeout_ms: self.drain_timeout_ms,
+            endpoint: self.endpoint,
+            on_partition: self.on_partition,
+            affinities: self.affinities,
+            auto_rebalance: self.auto_rebalance,
+            rebalance_after_ms: self.rebalance_after_ms,
+            job: self.job,
+            schedule: self.schedule,
+            autoscale: self.autoscale,
+            follow_image_s: self.follow_image_s,
+            routes: self.routes.redacted(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for RouteSpec {
+    fn redacted(self) -> Self {
+        let RouteOptions { forward_auth, users, .. } = self.options;
+        // The query may hold a token.
+        let without_query = |auth: ForwardAuth| ForwardAuth {
+            path: auth.path.split('?').next().unwrap_or_default().to_owned(),
+            ..auth
+        };
+        let without_target = |redirect: RegexRedirect| RegexRedirect {
+            replacement: hidden(&redirect.replacement),
+            ..redirect
+        };
+        let options = RouteOptions {
+            strip_prefix: self.options.strip_prefix,
+            partial_segment: self.options.partial_segment,
+            protocol: self.options.protocol,
+            tls: self.options.tls,
+            allow: self.options.allow,
+            users: users.iter().map(|line| hidden(line)).collect(),
+            forward_auth: forward_auth.map(without_query),
+            response_headers: self.options.response_headers,
+            sticky_cookie: self.options.sticky_cookie,
+            body_bytes_max: self.options.body_bytes_max,
+            redirect: self.options.redirect,
+            stopped_page: self.options.stopped_page,
+            request_headers: self.options.request_headers.redacted(),
+            cors: self.options.cors,
+            compression: self.options.compression,
+            rate_limits: self.options.rate_limits,
+            task_tls: self.options.task_tls,
+            error_pages: self.options.error_pages.map(Redact::redacted),
+            // The target of a redirect may come from a config, and hold a token.
+            labels: LabelOptions {
+                redirects: self.options.labels.redirects.into_iter().map(without_target).collect(),
+                ..self.options.labels
+            },
+        };
+        Self { key: self.key, port: self.port, options, basic_auth: self.basic_auth }
+    }
+}
+
+impl Redact for RequestHeader {
+    fn redacted(self) -> Self {
+        Self { value: hidden(&self.value), ..self }
+    }
+}
+
+impl Redact for ErrorPages {
+    fn redacted(mut self) -> Self {
+        // The query may come from a config, and hold a token.
+        if let PageSource::Service(service) = &mut self.source {
+            service.path = hidden(&service.path);
+        }
+        self
+    }
+}
+
+impl Redact for Certificate {
+    fn redacted(mut self) -> Self {
+        if let Some(order) = &mut self.order {
+            order.url = hidden(&order.url);
+            order.challenge = None;
+        }
+        // The errors of authorities and of hooks quote their addresses and their answers.
+        if let Some(trouble) = &mut self.trouble {
+            trouble.message = hidden(&trouble.message);
+        }
+        self
+    }
+}
+
+impl Redact for RecordsView {
+    fn redacted(self) -> Self {
+        let Self { settings, addresses, warnings, names } = self;
+        let redact = |NameView { name, state, published, note, failure }| {
+            // A failure quotes the provider.
+            let failure = failure.map(|failure: Quote| Quote::new(hidden(failure.reveal())));
+            NameView { name, state, published, note, failure }
+        };
+        Self { settings, addresses, warnings, names: names.into_iter().map(redact).collect() }
+    }
+}
+
+impl Redact for Issuers {
+    fn redacted(self) -> Self {
+        Self {
+            meta: self.meta,
+            settings: AcmeSettings::default(),
+            changed_at: self.changed_at,
+            account: None,
+            local_root: self.local_root,
+        }
+    }
+}
+
+impl Redact for RouteView {
+    fn redacted(self) -> Self {
+        Self {
+            spec: self.spec.redacted(),
+            service_id: self.service_id,
+            service_name: self.service_name,
+            from_labels: self.from_labels,
+            certificate: self.certificate.map(Redact::redacted),
+            ready_tasks: self.ready_tasks,
+            backends: self.backends,
+            counters: self.counters,
+            per_second: self.per_second,
+            problems: self.problems.iter().map(|problem| hidden(problem)).collect(),
+        }
+    }
+}
+
+impl Redact for TaskSpec {
+    fn redacted(self) -> Self {
+        Self {
+            container: self.container.redacted(),
+            resources: self.resources,
+            restart: self.restart,
+            placement: self.placement,
+            log_driver: self
+                .log_driver
+                .map(|driver| LogDriver { name: driver.name, ..Default::default() }),
+            force_update: self.force_update,
+            networks: self.networks,
+            node_network: self.node_network,
+            local_networks: self.local_networks,
+            generic_resources: self.generic_resources,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for ContainerSpec {
+    fn redacted(self) -> Self {
+        Self {
+            image: self.image,
+            labels: self.labels,
+            hostname: self.hostname,
+            user: self.user,
+            read_only: self.read_only,
+            privileged: self.privileged,
+            cloud_metadata: self.cloud_metadata,
+            cap_add: self.cap_add,
+            cap_drop: self.cap_drop,
+            mounts: self.mounts.redacted(),
+            image_mounts: self.image_mounts,
+            secrets: self.secrets,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for Mount {
+    fn redacted(mut self) -> Self {
+        match &mut self.kind {
+            MountKind::Volume { options, .. } => options.clear(),
+            MountKind::Bind { .. } | MountKind::Tmpfs { .. } => {}
+        }
+        self
+    }
+}
+
+impl Redact for Task {
+    fn redacted(self) -> Self {
+        // Apart from these two, a task has only ids, addresses, numbers and times.
+        Self { spec: self.spec.redacted(), status: self.status.redacted(), ..self }
+    }
+}
+
+impl Redact for TaskStatus {
+    fn redacted(self) -> Self {
+        let exit = |exit: ExitRecord| ExitRecord { reason: hidden(&exit.reason), ..exit };
+        Self {
+            state: self.state,
+            at: self.at,
+            message: self.state.as_str().to_owned(),
+            err: hidden(&self.err),
+            ready: self.ready,
+            restarts: self.restarts,
+            exits: self.exits.into_iter().map(exit).collect(),
+            container: self.container,
+            ports: self.ports,
+            refusals: self.refusals.redacted(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for Refusal {
+    fn redacted(self) -> Self {
+        if !self.may_quote() {
+            return self;
+        }
+        Self { reason: hidden(&self.reason), fix: hidden(&self.fix), ..self }
+    }
+}
+
+impl Redact for Volume {
+    fn redacted(self) -> Self {
+        let policy = self.policy.redacted();
+        let status = self.status.redacted();
+        Self { options: Labels::new(), policy, declared: VolumePolicy::default(), status, ..self }
+    }
+}
+
+impl Redact for VolumePolicy {
+    fn redacted(self) -> Self {
+        let backup = self.backup.map(|backup| BackupPolicy {
+            repository: backup.repository.redacted(),
+            schedule: backup.schedule,
+            keep: backup.keep,
+            pause_max: backup.pause_max,
+            before: backup.before.as_deref().map(hidden),
+            after: backup.after.as_deref().map(hidden),
+            verify: backup.verify.as_deref().map(hidden),
+            verify_every: backup.verify_every,
+            check_every: backup.check_every,
+            size_bytes_min: backup.size_bytes_min,
+        });
+        Self {
+            backup,
+            copies: self.copies,
+            apart: self.apart,
+            one_writer: self.one_writer,
+            off: self.off,
+            snapshots: self.snapshots,
+        }
+    }
+}
+
+impl Redact for VolumeStatus {
+    fn redacted(mut self) -> Self {
+        // Errors quote locations and the names of files. No route shows an operation's source.
+        let texts = (self.copies.iter_mut().filter_map(|copy| copy.problem.as_mut()))
+            .chain(self.problem.as_mut())
+            .chain(self.last_operation.iter_mut().filter_map(|operation| operation.error.as_mut()));
+        texts.for_each(|text| *text = hidden(text));
+        Self { backups: self.backups.redacted(), rehearsals: self.rehearsals.redacted(), ..self }
+    }
+}
+
+impl Redact for Rehearsals {
+    fn redacted(mut self) -> Self {
+        // These quote restic, and the output of the user's command.
+        let unfit =
+            self.running.iter_mut().flat_map(|running| &mut running.unfit).map(|(_, why)| why);
+        let reasons = self.last_failure.iter_mut().map(|failure| &mut failure.reason);
+        unfit.chain(reasons).for_each(|text| *text = hidden(text));
+        self
+    }
+}
+
+impl Redact for Repository {
+    fn redacted(self) -> Self {
+        Self { location: hidden(&self.location), secret: self.secret }
+    }
+}
+
+impl Redact for Backups {
+    fn redacted(mut self) -> Self {
+        // These quote the output of restic, of ssh and of the user's commands.
+        let made = self.last_success.iter_mut().map(|record| &mut record.made);
+        let texts = (made.flat_map(|made| made.warning.iter_mut().chain(&mut made.split)))
+            .chain(self.last_failure.iter_mut().map(|failure| &mut failure.reason))
+            .chain(self.checks.last.iter_mut().filter_map(|check| check.verdict.damage.as_mut()))
+            .chain(self.checks.last_failure.iter_mut().map(|attempt| &mut attempt.reason));
+        texts.for_each(|text| *text = hidden(text));
+        self
+    }
+}
+
+impl Redact for StateRehearsals {
+    fn redacted(mut self) -> Self {
+        self.last_failure.iter_mut().for_each(|attempt| attempt.reason = hidden(&attempt.reason));
+        self
+    }
+}
+
+impl Redact for Secret {
+    fn redacted(self) -> Self {
+        let newest = Revision { number: self.newest.number, data: Redacted(Vec::new()) };
+        Self {
+            id: self.id,
+            meta: self.meta,
+            spec: self.spec,
+            newest,
+            older: Vec::new(),
+            stack: self.stack,
+        }
+    }
+}
+
+impl Redact for Explanation {
+    fn redacted(self) -> Self {
+        // The later lines quote the message of an update, and the problems of routes and registries.
+        let summary = self.summary.lines().next().unwrap_or_default().to_owned();
+        Self { summary, tasks: self.tasks.redacted() }
+    }
+}
+
+impl Redact for TaskExplanation {
+    fn redacted(self) -> Self {
+        let node = |node: NodeRefusal| NodeRefusal { refusals: node.refusals.redacted(), ..node };
+        Self {
+            task_id: self.task_id,
+            name: self.name,
+            state: self.state,
+            reason: hidden(&self.reason),
+            fix: String::new(),
+            nodes: self.nodes.into_iter().map(node).collect(),
+            recovered: self.recovered,
+        }
+    }
+}
+
+impl Redact for ServiceProgress {
+    fn redacted(self) -> Self {
+        let failure = |last: TaskFailure| TaskFailure { error: hidden(&last.error), ..last };
+        Self {
+            phase: match self.phase {
+                Phase::Paused(why) => Phase::Paused(hidden(&why)),
+                Phase::Failed(why) => Phase::Failed(hidden(&why)),
+                phase @ (Phase::Converging | Phase::Settling | Phase::Converged) => phase,
+            },
+            desired: self.desired,
+            ready: self.ready,
+            started: self.started,
+            states: self.states,
+            rolled_back: self.rolled_back.as_deref().map(hidden),
+            last_failure: self.last_failure.map(failure),
+            versions: self.versions,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+impl Redact for StackView {
+    fn redacted(self) -> Self {
+        Self {
+            versions: self.versions,
+            members: self.members.redacted(),
+            pruned: self.pruned,
+            error: self.error.as_deref().map(hidden),
+            reversal: self.reversal,
+            canary: self.canary,
+        }
+    }
+}
+
+impl Redact for MemberView {
+    fn redacted(self) -> Self {
+        let (stage, status) = match self.member.stage {
+            Stage::Waiting => (Stage::Waiting, "waiting"),
+            Stage::Released => (Stage::Released, "released"),
+            Stage::Converged => (Stage::Converged, "converged"),
+            Stage::Failed(why) => (Stage::Failed(hidden(&why)), "failed"),
+            Stage::Skipped(why) => (Stage::Skipped(hidden(&why)), "not deployed"),
+        };
+        let fate = match self.member.fate {
+            Some(Fate::Stays(StayReason::Refused(why))) => {
+                Some(Fate::Stays(StayReason::Refused(hidden(&why))))
+            }
+            fate @ (Some(_) | None) => fate,
+        };
+        let standing = |standing: Standing| Standing { runs: standing.runs, note: String::new() };
+        Self {
+            member: Member { stage, fate, ..self.member },
+            status: status.to_owned(),
+            waits_for: self.waits_for,
+            progress: self.progress.map(Redact::redacted),
+            standing: self.standing.map(standing),
+        }
+    }
+}
