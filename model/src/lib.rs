@@ -103,6 +103,7 @@ pub mod service;
 pub mod session;
 pub mod spec;
 pub mod stack;
+pub mod stack_images;
 mod storage;
 pub mod survey;
 pub mod task;

@@ -1,5 +1,6 @@
 //! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See docs/reference/reach.md.
 
+use crate::stack_images::BuildScope;
 use crate::{ContainerId, TaskId};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ pub struct ReachRequest {
 }
 
 /// The far end of a tunnel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// Docker's API, reduced to execs and files of the task's containers.
     Api,
@@ -28,4 +29,6 @@ pub enum Target {
     /// [`Self::Api`] for a caller who is not an admin: no exec may have more privileges than its container. Only a node of
     /// level 9 is sent this.
     UnprivilegedApi,
+    /// [`Self::Builder`] for the builds of one stack. A node that could not confine them can't read this.
+    StackBuilder(BuildScope),
 }

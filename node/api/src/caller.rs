@@ -6,6 +6,7 @@ use shoal_model::CredentialId;
 use shoal_model::TaskId;
 use shoal_model::access::{Access, Actor, Authenticated, Role};
 use shoal_model::rpc::RpcError;
+use shoal_model::stack_images::BuildScope;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -87,13 +88,14 @@ pub(crate) struct Needs {
 }
 
 /// All that a manager's tunnel may reach.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Confinement {
     /// The execs and files of this task.
     Task(TaskId),
     /// The same for somebody who is not an admin: no exec may be privileged.
     UnprivilegedTask(TaskId),
-    Builds,
+    /// Builds, and if there is a scope only those of its stack.
+    Builds(Option<Arc<BuildScope>>),
 }
 
 /// The client of a request, as its listener has authenticated it.

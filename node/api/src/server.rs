@@ -323,7 +323,7 @@ async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
     request.extensions_mut().insert(version);
     crate::request::drop_slash_of_name(request.uri_mut());
     let uri = request.uri().clone();
-    if let Some(confinement) = api.caller.confinement {
+    if let Some(confinement) = api.caller.confinement.clone() {
         let method = request.method().clone();
         tunnel::confine(api.engine()?, confinement, &method, uri.path()).await?;
     }

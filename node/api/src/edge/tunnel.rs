@@ -92,7 +92,10 @@ impl TaskTunnels {
             Target::UnprivilegedApi => {
                 return self.open_api(&author, Confinement::UnprivilegedTask(task_id)).await;
             }
-            Target::Builder => return self.open_api(&author, Confinement::Builds).await,
+            Target::Builder => return self.open_api(&author, Confinement::Builds(None)).await,
+            Target::StackBuilder(scope) => {
+                return self.open_api(&author, Confinement::Builds(Some(Arc::new(scope)))).await;
+            }
             Target::Port { container_id, port } => (container_id, port),
         };
         let denied = |err: ApiError| RpcError::new(ErrorCode::PermissionDenied, err.message());
@@ -157,7 +160,7 @@ pub(crate) async fn confine(
     match confinement {
         Confinement::Task(task_id) => confine_to_task(engine, task_id, path).await,
         Confinement::UnprivilegedTask(task_id) => confine_unprivileged(engine, task_id, path).await,
-        Confinement::Builds => confine_to_builds(method, path),
+        Confinement::Builds(_) => confine_to_builds(method, path),
     }
 }
 
