@@ -23,8 +23,13 @@ use std::collections::BTreeSet;
 
 const EDITION_LABEL: &str = "edition";
 
-const OPTIONS: DeployOptions =
-    DeployOptions { prune: true, eager: false, timeout_ms: None, canary: None };
+const OPTIONS: DeployOptions = DeployOptions {
+    prune: true,
+    eager: false,
+    timeout_ms: None,
+    canary: None,
+    expires_after_ms: None,
+};
 
 /// The update of a failing edition is rolled back after this long.
 const FAILING_DEADLINE_MS: u64 = 2_000;

@@ -19,6 +19,10 @@ use std::sync::Arc;
 /// Maximum encoded bytes of the items of one version.
 pub const STACK_BYTES_MAX: u64 = 64 << 20;
 
+/// The label by which a preview knows the volumes that it has made itself. Its value is the id of the [`Stack`]. A volume
+/// gets labels only when it is created, so one that was there before never has it.
+pub const PREVIEW_LABEL: &str = "shoal.preview";
+
 /// Limits of the items in one request, and so in one Raft entry. A larger item travels alone.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 const PIECE_ITEMS_MAX: usize = 1_000;
@@ -40,6 +44,19 @@ pub struct Stack {
     /// Services whose dependency with `restart: true` got new tasks, each with its `force_update` at that time. The
     /// restart is due until that number has grown, also if it takes another deployment.
     pub due_restarts: BTreeMap<ServiceId, u64>,
+    /// Set if the stack is a preview. That is decided when the stack is created, and never changes.
+    #[serde(default, with = "Setting::<9, 760>")]
+    pub expiry: Option<Expiry>,
+}
+
+/// When the leader removes a preview, together with the volumes that it has made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// How long the preview lasts after each of its deployments.
+    pub lifetime_ms: u64,
+    pub at: Timestamp,
+    /// The removal has begun, and nothing stops it any more.
+    pub is_removing: bool,
 }
 
 /// One version of a stack. Its content is the parts with its `deployment_id`.
@@ -139,6 +156,9 @@ pub struct DeployOptions {
     /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or aborted.
     #[serde(default, with = "Setting::<9, 244>")]
     pub canary: Option<u8>,
+    /// Makes a new stack a preview with this lifetime. `None` leaves a preview the lifetime that it has.
+    #[serde(default, with = "Setting::<9, 761>")]
+    pub expires_after_ms: Option<u64>,
 }
 
 /// One service in a deployment.

@@ -28,6 +28,13 @@ pub fn parse_go_duration(text: &str) -> Option<Duration> {
     (!text.is_empty()).then(|| Duration::try_from_secs_f64(total).ok()).flatten()
 }
 
+/// Like [`parse_go_duration`], but whole days may come first: `90d`, `1d12h`.
+pub fn parse_days(text: &str) -> Option<Duration> {
+    let Some((days, rest)) = text.split_once('d') else { return parse_go_duration(text) };
+    let days = Duration::from_secs(u64::from(days.parse::<u32>().ok()?) * 24 * 3600);
+    if rest.is_empty() { Some(days) } else { days.checked_add(parse_go_duration(rest)?) }
+}
+
 /// A duration, or `0`, in nanoseconds. The result fits an `i64`.
 pub fn parse_nanos(text: &str) -> Option<u64> {
     let span = if text == "0" { Duration::ZERO } else { parse_go_duration(text)? };
@@ -74,6 +81,13 @@ pub fn human_duration(span: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn days_may_come_before_a_span() {
+        let hours = |text| parse_days(text).map(|span| span.as_secs() / 3600);
+        assert_eq!(["90d", "1d12h", "2h"].map(hours), [Some(2160), Some(36), Some(2)]);
+        assert_eq!(["d", "1h1d", "1dd", "-1d", "3"].map(hours), [None; 5]);
+    }
 
     #[test]
     fn sizes_are_read_as_docker_reads_them() {

@@ -4,7 +4,7 @@ use super::handler::{Call, Handler};
 use crate::claims::{Checked, Lane, Reporter};
 use crate::netfeed;
 use crate::rules::allocator::Addresses;
-use crate::rules::network::creation;
+use crate::rules::network::{creation, idle_leases};
 use crate::rules::{Failure, no_cluster, validate};
 use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
@@ -221,16 +221,6 @@ fn names(kind: &str, names: impl Iterator<Item = impl AsRef<str>>) -> String {
             format!("{kind}{plural} {} and {more} more", names.join(", "))
         }
     }
-}
-
-fn idle_leases<'a>(
-    state: &'a State,
-    network: &Network,
-) -> impl Iterator<Item = StoreAction> + use<'a> {
-    state.leases_in(network.id).map(|lease| StoreAction::Remove {
-        key: ObjectKey::Lease(lease.network_id, lease.node_id),
-        version: None,
-    })
 }
 
 fn own_container(stored: &Attachment, caller: NodeId) -> Result<(), Failure> {

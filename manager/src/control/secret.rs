@@ -2,7 +2,7 @@
 
 use super::handler::{Call, Handler};
 use crate::rules::Failure;
-use crate::rules::secret::{creation, replacement};
+use crate::rules::secret::{check_unused, creation, replacement};
 use crate::store::State;
 use shoal_model::Secret;
 use shoal_model::cluster::Redacted;
@@ -51,51 +51,7 @@ impl Handler for RemoveSecret {
         let Some(secret) = call.state.secret(id) else {
             return if call.repeated { Ok(()) } else { Err(Failure::not_found("secret", id)) };
         };
-        let users: Vec<_> =
-            call.state.secret_users(id).map(|service| service.spec.name.as_str()).collect();
-        if !users.is_empty() {
-            let kind = secret.spec.kind;
-            let name = &secret.spec.name;
-            let is_variable =
-                call.state.secret_users(id).all(|user| user.spec.task.has_variable_of(id));
-            let flag = if is_variable { "secret-env" } else { kind.as_str() };
-            return Err(Failure::precondition(format!(
-                "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{flag}-rm` first",
-                if users.len() == 1 { "" } else { "s" },
-                users.join(", ")
-            )));
-        }
-        if call.state.is_acme_secret(secret) {
-            return Err(Failure::precondition(format!(
-                "secret '{}' is needed for ordering certificates or for DNS; change `shoal cert config` first",
-                secret.spec.name
-            )));
-        }
-        if let Some(address) = call.state.floating_secret_user(secret) {
-            return Err(Failure::precondition(format!(
-                "secret '{}' is needed to move the floating address `{address}`: give that another one \
-                 with `shoal ingress floating add` first",
-                secret.spec.name
-            )));
-        }
-        if let Some(route) = call.state.route_secret_users(secret).next() {
-            return Err(Failure::precondition(format!(
-                "{} '{}' is in use by route `{}` of service `{}`: change or remove that route first",
-                secret.spec.kind, secret.spec.name, route.spec.key, route.service.spec.name
-            )));
-        }
-        if call.state.is_traefik_file(secret) {
-            return Err(Failure::precondition(format!(
-                "config '{}' is a file for Traefik's labels: change `shoal swarm update --traefik-config` first",
-                secret.spec.name
-            )));
-        }
-        if let Some(user) = call.state.backup_secret_user(secret) {
-            let name = &secret.spec.name;
-            return Err(Failure::precondition(format!(
-                "secret '{name}' is needed for the backups of {user}"
-            )));
-        }
+        check_unused(call.state, secret)?;
         let key = ObjectKey::Secret(id);
         call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
     }

@@ -9,7 +9,7 @@ use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::Order;
 use crate::rules::deployment::steps::Steps;
 use crate::rules::deployment::{canary, restoration, reversal};
-use crate::rules::{Effect, Failure, progress, service};
+use crate::rules::{Effect, Failure, preview, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
@@ -55,6 +55,7 @@ impl Handler for GetStack {
             error: stack.deployment.error.clone(),
             reversal: stack.deployment.reversal.clone(),
             canary: canary::view(stack),
+            expiry: stack.expiry,
         })
     }
 }
@@ -191,6 +192,9 @@ impl Handler for RemoveStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
             let stack = state.stack_by_name(&self.0);
+            if let Some(preview) = stack.filter(|stack| stack.expiry.is_some()) {
+                return Ok((Vec::from_iter(preview::begin_removal(preview)), Vec::new()));
+            }
             let removal =
                 stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });
             let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
@@ -254,7 +258,8 @@ fn steps<'a>(
     items.extend(&request.items);
     let is_rollback = request.restores.is_some();
     let now = context.clock.now();
-    Ok(Steps { name: &request.name, items, is_rollback, now, ids: &*context.ids })
+    let preview = preview::id_after(state, request);
+    Ok(Steps { name: &request.name, items, is_rollback, preview, now, ids: &*context.ids })
 }
 
 /// The answer to a repeated request whose first attempt has taken effect.

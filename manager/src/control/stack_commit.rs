@@ -6,7 +6,7 @@ use crate::rules::deployment::order::{is_restart_due, live, note_restarts, race_
 use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
 use crate::rules::deployment::{binds, canary, reversal};
 use crate::rules::volumes::writers;
-use crate::rules::{Failure, labels, service};
+use crate::rules::{Failure, labels, preview, service};
 use crate::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::DeployStack;
@@ -103,6 +103,7 @@ pub(crate) fn next_stack(
         earlier,
         deployment: Deployment { author, ..deployment(state, steps, request) },
         due_restarts,
+        expiry: preview::expiry_after(state, request, steps.now)?,
     })
 }
 

@@ -7,7 +7,7 @@ use crate::rules::volumes::changes::{
 use crate::rules::volumes::failover::with_verdict;
 use crate::rules::volumes::placement::check_layout;
 use crate::rules::volumes::writers;
-use crate::rules::{Failure, validate};
+use crate::rules::{Failure, preview, validate};
 use crate::store::State;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
@@ -103,6 +103,7 @@ pub(crate) fn policy_change(
         writers::check_volume(state, stored).map_err(Failure::precondition)?;
     }
     if policy.backup != stored.policy.backup {
+        preview::check_policy(state, stored, policy)?;
         validate::repository("Policy", state, policy)?;
     }
     let is_held =

@@ -130,7 +130,8 @@ fn advance(
 ) -> Option<Arc<Author>> {
     let items = state.parts_of(stack.current.deployment_id).map(|part| &part.item).collect();
     let is_rollback = stack.current.restores.is_some();
-    let steps = Steps { name: &stack.name, items, is_rollback, now, ids };
+    let preview = stack.expiry.map(|_| stack.id);
+    let steps = Steps { name: &stack.name, items, is_rollback, preview, now, ids };
     let (actions, touched) = Default::default();
     let mut entry =
         Entry { state: state.clone(), stack: stack.clone(), now, actions, touched, bytes: 0 };
@@ -517,7 +518,9 @@ fn cleanup(state: &State, now: Timestamp) -> Vec<StoreAction> {
     let in_use = stacks_in_use(state);
     let stacks = state.stacks().filter(|stack| {
         let is_empty = !in_use.contains(&stack.name);
-        !stack.current.state.is_running() && has_expired(&stack.meta) && is_empty
+        // A preview may still have volumes, and goes when it expires.
+        let is_idle = !stack.current.state.is_running() && stack.expiry.is_none();
+        is_idle && has_expired(&stack.meta) && is_empty
     });
     let parts = state.stack_parts().filter_map(|part| match state.version_of(part) {
         None => has_expired(&part.meta).then(|| removal(part.key(), &part.meta)),

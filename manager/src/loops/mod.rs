@@ -29,6 +29,7 @@ pub(crate) mod forecast;
 mod judge;
 mod one_offs;
 pub mod orchestrator;
+mod previews;
 pub mod reaper;
 pub(crate) mod rebalancer;
 pub mod scheduler;
@@ -61,6 +62,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), one_offs::OneOffLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
+    loops.spawn(runner::run(context.clone(), previews::PreviewLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());
     loops.spawn(runner::run(context.clone(), RecordController::new(&context)).boxed());

@@ -9,6 +9,7 @@
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
 //! * `defaults` decides when a service takes on the defaults of a route, and at which ports its tasks must listen.
 //! * `deployment` has the steps of a stack's deployment, and their order.
+//! * `preview` says what a stack with an expiry may have, and `preview_removal` takes it apart.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
 //! * `judge` says whether requests speak against a version, and whether a route fails.
@@ -43,6 +44,8 @@ pub(crate) mod one_off;
 pub mod orchestrator;
 mod pass;
 pub(crate) mod platforms;
+pub(crate) mod preview;
+pub(crate) mod preview_removal;
 pub(crate) mod progress;
 pub(crate) mod records;
 pub(crate) mod rollback;

@@ -1,8 +1,8 @@
-//! What creating a network writes, and when it is refused.
+//! What creating and removing a network write, and when a new one is refused.
 
 use super::{Failure, allocator, no_cluster, validate};
 use crate::store::State;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::network::NetworkSpec;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Meta, Network, NetworkId};
@@ -41,4 +41,15 @@ pub(crate) fn creation(
         subnets: allocator::subnets::choose(state, cluster, spec)?,
     };
     Ok(vec![StoreAction::Create(Object::Network(Box::new(network)))])
+}
+
+/// The removals of the leases of a network in which nothing has an address any more.
+pub(crate) fn idle_leases<'a>(
+    state: &'a State,
+    network: &Network,
+) -> impl Iterator<Item = StoreAction> + use<'a> {
+    state.leases_in(network.id).map(|lease| StoreAction::Remove {
+        key: ObjectKey::Lease(lease.network_id, lease.node_id),
+        version: None,
+    })
 }

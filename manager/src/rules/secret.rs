@@ -16,6 +16,55 @@ use std::collections::BTreeSet;
 /// A secret and its services are written in one command. The rest of it is for its framing.
 const UPDATE_BYTES_MAX: usize = COMMAND_BYTES_MAX - (64 << 10);
 
+/// Refuses the removal of a secret or config that something needs.
+pub(crate) fn check_unused(state: &State, secret: &Secret) -> Result<(), Failure> {
+    let id = secret.id;
+    let users: Vec<_> = state.secret_users(id).map(|service| service.spec.name.as_str()).collect();
+    if !users.is_empty() {
+        let kind = secret.spec.kind;
+        let name = &secret.spec.name;
+        let is_variable = state.secret_users(id).all(|user| user.spec.task.has_variable_of(id));
+        let flag = if is_variable { "secret-env" } else { kind.as_str() };
+        return Err(Failure::precondition(format!(
+            "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{flag}-rm` first",
+            if users.len() == 1 { "" } else { "s" },
+            users.join(", ")
+        )));
+    }
+    if state.is_acme_secret(secret) {
+        return Err(Failure::precondition(format!(
+            "secret '{}' is needed for ordering certificates or for DNS; change `shoal cert config` first",
+            secret.spec.name
+        )));
+    }
+    if let Some(address) = state.floating_secret_user(secret) {
+        return Err(Failure::precondition(format!(
+            "secret '{}' is needed to move the floating address `{address}`: give that another one \
+                 with `shoal ingress floating add` first",
+            secret.spec.name
+        )));
+    }
+    if let Some(route) = state.route_secret_users(secret).next() {
+        return Err(Failure::precondition(format!(
+            "{} '{}' is in use by route `{}` of service `{}`: change or remove that route first",
+            secret.spec.kind, secret.spec.name, route.spec.key, route.service.spec.name
+        )));
+    }
+    if state.is_traefik_file(secret) {
+        return Err(Failure::precondition(format!(
+            "config '{}' is a file for Traefik's labels: change `shoal swarm update --traefik-config` first",
+            secret.spec.name
+        )));
+    }
+    if let Some(user) = state.backup_secret_user(secret) {
+        let name = &secret.spec.name;
+        return Err(Failure::precondition(format!(
+            "secret '{name}' is needed for the backups of {user}"
+        )));
+    }
+    Ok(())
+}
+
 pub(crate) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction>, Failure> {
     let CreateSecret { id, spec, data } = request.clone();
     validate::secret(&spec, &data.0)?;

@@ -1,11 +1,12 @@
 //! The changes of a service: what creating, updating, rolling back and removing it write, and when they are refused.
 
 use super::volumes::{protection, writers};
-use super::{Failure, allocator, canary, defaults, expansion, rollback, validate};
+use super::{Failure, allocator, canary, defaults, expansion, preview, rollback, validate};
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::history::{History, Rollout};
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::placement::Rebalance;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
@@ -105,6 +106,7 @@ pub(crate) fn take_back(
 fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(), Failure> {
     validate::service(spec, down_limit_min(state))?;
     check_change(&stored.spec, spec)?;
+    preview::check_member(state, stored.stack(), spec)?;
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;
@@ -151,6 +153,7 @@ pub(crate) fn creation(
     }
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
+    preview::check_member(state, spec.labels.get(STACK_LABEL).map(String::as_str), spec)?;
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;

@@ -90,6 +90,9 @@ pub struct StackView {
     /// Set until the deployment's canary is promoted or aborted.
     #[serde(default, with = "Added::<9, 249>")]
     pub canary: Option<CanaryView>,
+    /// Set for a preview.
+    #[serde(default, with = "Added::<9, 762>")]
+    pub expiry: Option<crate::stack::Expiry>,
 }
 
 /// The canary of a [`StackView`].

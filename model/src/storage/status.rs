@@ -61,6 +61,10 @@ pub struct VolumeStatus {
     /// the clocks do. It is 0 if the data was last replaced under 0.1.0, or never.
     #[serde(default, with = "Added::<9, 483>")]
     pub history_first_epoch: u64,
+    /// The volume goes with the preview that has made it. Its present data is then listed in [`Self::former`] too, and the
+    /// record is removed when that list is empty.
+    #[serde(default, with = "Setting::<9, 763>")]
+    pub is_discarded: bool,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

@@ -6,6 +6,7 @@ use crate::orders::is_former_data;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use shoal_engine::Stamp;
+use shoal_model::stack::PREVIEW_LABEL;
 use shoal_model::volume::Fate;
 use shoal_model::volume::feed::VolumeOrder;
 use shoal_model::volume::status::FormerData;
@@ -39,7 +40,7 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
     {
         // The engine refuses this while any container has the volume.
         context.engine.volume_remove(&name, true).await?;
-        tracing::info!(volume = name, "removed the old copy of a volume that has moved");
+        tracing::info!(volume = name, "removed data of a volume that is no longer needed");
     }
     context.report(|report| {
         report.former.retain(|(epoch, _)| *epoch != former.epoch);
@@ -59,7 +60,14 @@ async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Resu
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));
     }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
-    if !is_former_data(&volume, former, local.stamp) {
+    let is_that_data = if volume.status.is_discarded && former.epoch == 1 {
+        // In its first epoch a volume takes over a directory of its name, which the preview has not made.
+        let labels = context.engine.volume_inspect(&volume.name).await?.labels;
+        labels.get(PREVIEW_LABEL) == volume.labels.get(PREVIEW_LABEL)
+    } else {
+        is_former_data(&volume, former, local.stamp)
+    };
+    if !is_that_data {
         return Ok(None);
     }
     let aside = context.engine.volume_set_aside(&volume.name, stamp).await?;

@@ -223,6 +223,7 @@ impl Crew {
                 let known = &worker.order.borrow().volume;
                 (known.epoch, known.node_id, known.status.doubt)
                     == (volume.epoch, volume.node_id, volume.status.doubt)
+                    && known.status.is_discarded == volume.status.is_discarded
             };
             let worker = old.remove(&volume.id).filter(fits).unwrap_or_else(|| self.start(order));
             worker.order.send_if_modified(|known| {

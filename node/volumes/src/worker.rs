@@ -28,6 +28,10 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
         if context.volume().status.doubt.is_some() {
             // The cluster's record of this volume may be wrong, so the data is not stamped, opened, copied or removed.
             context.note_looked_at_data();
+        } else if context.volume().status.is_discarded {
+            // The data is no longer held, so there is nothing to report but its removal.
+            context.note_looked_at_data();
+            former::tend(context).boxed().await;
         } else if is_holder {
             holder::activate(context).await;
             tokio::join!(holder::hold(context, &holdings).boxed(), former::tend(context).boxed());

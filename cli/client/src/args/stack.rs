@@ -178,6 +178,10 @@ pub(crate) struct DeployArgs {
     /// Promote the canary after this long, such as 10m, if it has had enough requests and is no worse
     #[arg(long, value_name = "DURATION", requires = "canary")]
     pub(crate) promote_after: Option<String>,
+    /// Make a new stack a preview, which is removed with its volumes this long after its last
+    /// deployment, such as 3d
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) expires: Option<String>,
     /// Print the log of each build while it runs, and not only if it fails
     #[arg(long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,

@@ -36,6 +36,12 @@ pub(crate) fn nanos(flag: &str, text: &str) -> Result<Nanos> {
     shoal_units::parse_nanos(text).ok_or_else(error)
 }
 
+/// How long something lasts: `90d`, `12h`.
+pub(crate) fn lifetime(flag: &str, text: &str) -> Result<std::time::Duration> {
+    let error = || invalid(flag, text, "expected a duration such as 30m, 12h or 90d");
+    shoal_units::parse_days(text).ok_or_else(error)
+}
+
 /// Like [`nanos`], for the fields that are signed.
 pub(crate) fn duration(flag: &str, text: &str) -> Result<i64> {
     nanos(flag, text).map(u64::cast_signed)

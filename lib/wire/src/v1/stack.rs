@@ -172,6 +172,8 @@ objects! {
     omitempty {
         /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or aborted.
         canary: Option<u8>,
+        /// Makes a new stack a preview, which the leader removes this long after its last deployment.
+        expires_after_ms: Option<u64>,
     }
 
     /// A network that services of the stack use.
@@ -256,6 +258,10 @@ objects! {
         rollback_cause: Option<String>,
         /// Set until the deployment's canary is promoted or aborted.
         canary: Option<StackCanary>,
+        /// When a preview is removed, in RFC 3339.
+        expires_at: Option<String>,
+        /// The removal of the preview has begun.
+        removing: bool,
     }
 
     /// One line of the watch of a stack.

@@ -13,6 +13,7 @@ mod one_offs;
 mod outages;
 mod oversized;
 mod placement;
+mod previews;
 mod route_defaults;
 mod running;
 mod scripts;

@@ -4,8 +4,8 @@ use super::world::World;
 use crate::control::stack_commit::{next_stack, trial};
 use crate::loops::deployer::{Deployer, EXPIRY};
 use crate::loops::forecast::Forecast;
-use crate::rules::Moment;
 use crate::rules::deployment::steps::Steps;
+use crate::rules::{Moment, preview};
 use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
@@ -24,8 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const LONG: Duration = Duration::from_secs(30);
-pub(super) const PRUNE: DeployOptions =
-    DeployOptions { prune: true, eager: false, timeout_ms: None, canary: None };
+pub(super) const PRUNE: DeployOptions = DeployOptions {
+    prune: true,
+    eager: false,
+    timeout_ms: None,
+    canary: None,
+    expires_after_ms: None,
+};
 
 #[test]
 fn no_task_gets_the_new_version_before_its_dependency_is_ready() {
@@ -239,7 +244,8 @@ pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions
     };
     let items = request.items.iter().collect();
     let now = world.wall();
-    let steps = Steps { name: "shop", items, is_rollback: false, now, ids: &*ids };
+    let preview = preview::id_after(&world.state, &request);
+    let steps = Steps { name: "shop", items, is_rollback: false, preview, now, ids: &*ids };
     let stack = next_stack(&world.state, &steps, &request, None).unwrap();
     trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())
         .unwrap();

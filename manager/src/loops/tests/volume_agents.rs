@@ -105,7 +105,9 @@ impl World {
             disk.copy.iter().chain(&disk.parent).map(|(at, _)| snapshot_id(*at)).collect();
         let mut former = Vec::new();
         for data in volume.status.former.iter().filter(|former| former.node_id == node_id) {
-            if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
+            if volume.status.is_discarded {
+                disk = Disk::default();
+            } else if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
                 assert!(
                     self.volume_agents.written_in[&volume.id] > data.epoch,
                     "data goes before its successor has run"

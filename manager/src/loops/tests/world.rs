@@ -7,6 +7,7 @@ use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
 use crate::loops::enforcer::Enforcer;
 use crate::loops::orchestrator::Orchestrator;
+use crate::loops::previews::PreviewLoop;
 use crate::loops::reaper::Reaper;
 use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
@@ -65,6 +66,7 @@ pub(super) struct World {
     enforcer: Enforcer,
     reaper: Reaper,
     deployer: Deployer,
+    previews: PreviewLoop,
     allocator: AllocatorLoop,
     pub(super) volumes: VolumeLoop,
     /// Only the tests of conditions have this loop.
@@ -103,6 +105,7 @@ impl World {
             enforcer: Enforcer::default(),
             reaper: Reaper::default(),
             deployer: Deployer::default(),
+            previews: PreviewLoop::default(),
             volumes: VolumeLoop::default(),
             conditions: None,
             conditions_begun: 0,
@@ -177,6 +180,8 @@ impl World {
             let moment = Moment { wall: self.wall(), elapsed: self.now };
             let before = self.state.version();
             let plan = self.deployer.plan(&self.state, moment, &self.ids);
+            self.propose(plan.actions);
+            let plan = self.previews.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
             let plan = self.orchestrator.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);

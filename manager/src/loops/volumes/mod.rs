@@ -96,6 +96,11 @@ impl VolumeLoop {
 fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
     let mut volume = stored.clone();
     let mut pass = Pass::default();
+    if stored.status.is_discarded {
+        status::settle_former(inputs, &mut volume, &mut pass);
+        pass.actions.extend((volume != *stored).then(|| update(volume)));
+        return pass;
+    }
     status::take_reports(inputs, &mut volume);
     status::settle_doubt(inputs, &mut volume);
     status::note_group(inputs, &mut volume);

@@ -3,7 +3,8 @@
 
 use crate::rules::volumes::{protection, review, writers};
 use crate::rules::{
-    Failure, IdSource, defaults, detours, network, progress, rollback, secret, service, validate,
+    Failure, IdSource, defaults, detours, network, preview, progress, rollback, secret, service,
+    validate,
 };
 use crate::store::State;
 use shoal_model::command::StoreAction;
@@ -15,7 +16,7 @@ use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
 use shoal_model::{
-    Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, Timestamp,
+    Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, StackId, Timestamp,
 };
 
 pub(crate) type Decision = Result<Vec<StoreAction>, Failure>;
@@ -26,6 +27,8 @@ pub(crate) struct Steps<'a> {
     pub(crate) items: Vec<&'a Item>,
     /// An old version has the ids of networks that may have been removed, and an id is never used twice.
     pub(crate) is_rollback: bool,
+    /// The id of the stack, if it is a preview.
+    pub(crate) preview: Option<StackId>,
     pub(crate) now: Timestamp,
     pub(crate) ids: &'a dyn IdSource,
 }
@@ -126,6 +129,7 @@ impl<'a> Steps<'a> {
         }
         let mut warnings = review::warnings(state, &spec, self.is_rollback);
         warnings.extend(detours::warnings(state, &spec));
+        warnings.extend(self.preview.into_iter().flat_map(|_| preview::warnings(&wanted.spec)));
         warnings.extend(rollback::withheld_data_warnings(state, &spec));
         let rolled_back = stored.filter(|_| self.is_rollback);
         if rolled_back
@@ -182,6 +186,10 @@ impl<'a> Steps<'a> {
         let mut spec = self.linked(state, &wanted.spec);
         if self.is_rollback {
             spec = protection::for_rollback(state, &spec);
+        }
+        // The store does not have the stack yet when its first version is checked.
+        if let Some(id) = self.preview {
+            preview::check_spec(state, self.name, id, &spec).map_err(named)?;
         }
         let Some(stored) = state.service_by_name(name) else {
             let id = ServiceId::from_bits(self.ids.bits());
@@ -280,7 +288,7 @@ impl<'a> Steps<'a> {
             });
             declared.and_then(|name| state.network_by_name(name)).map_or(id, |found| found.id)
         };
-        let mut spec = spec.clone();
+        let mut spec = self.preview.map_or_else(|| spec.clone(), |id| preview::adapted(id, spec));
         let task = &mut spec.task;
         task.networks
             .iter_mut()

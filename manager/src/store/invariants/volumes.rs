@@ -50,7 +50,9 @@ fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> 
             "has switched to a node that is not its holder",
         ),
         (
-            volume.epoch == 0 || status.former.iter().any(|former| former.epoch >= volume.epoch),
+            volume.epoch == 0
+                || (!status.is_discarded
+                    && status.former.iter().any(|former| former.epoch >= volume.epoch)),
             "has an epoch that is not newer than all of its former data",
         ),
         (

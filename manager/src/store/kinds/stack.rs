@@ -16,6 +16,9 @@ impl Indexed for Stack {
 
 impl Rules for Stack {
     fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
+        if self.expiry.is_some() != before.expiry.is_some() {
+            return Some("only a stack that was created with an expiry has one");
+        }
         (self.name != before.name).then_some("its name can't change")
     }
 

@@ -55,6 +55,8 @@ impl Rules for Volume {
             && is_activating(self).is_none_or(|id| is_activating(before) == Some(id));
         if self.name != before.name {
             Some("its name can't change")
+        } else if before.status.is_discarded && self.status.operation.is_some() {
+            Some("it is being removed with its preview")
         } else if !stays && !is_switch(before, self) {
             Some("its holder and its epoch change only by the switch of an operation")
         } else {

@@ -65,6 +65,8 @@ pub(crate) fn status(view: StackView) -> wire::StackStatus {
         canary: view
             .canary
             .map(|canary| wire::StackCanary { percent: canary.percent, ready: canary.is_ready }),
+        expires_at: view.expiry.map(|expiry| expiry.at.rfc3339()),
+        removing: view.expiry.is_some_and(|expiry| expiry.is_removing),
     }
 }
 

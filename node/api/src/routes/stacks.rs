@@ -161,8 +161,8 @@ async fn review(api: &Api, items: &[Item]) -> ApiResult<Vec<String>> {
 }
 
 fn read_options(options: &wire::DeployOptions) -> DeployOptions {
-    let wire::DeployOptions { prune, eager, timeout_ms, canary, .. } = *options;
-    DeployOptions { prune, eager, timeout_ms, canary }
+    let wire::DeployOptions { prune, eager, timeout_ms, canary, expires_after_ms, .. } = *options;
+    DeployOptions { prune, eager, timeout_ms, canary, expires_after_ms }
 }
 
 fn read_release(wire::Release { commit, branch, dirty, message }: wire::Release) -> Release {

@@ -1,6 +1,7 @@
 //! `stack rm`
 
 use super::objects::{Object, check_name, of_stack, warn};
+use super::watch;
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
@@ -11,6 +12,10 @@ use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::FORGET;
 use shoal_wire::v1::volume::LIST;
 use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// How often the client looks whether a preview is gone.
+const PREVIEW_PERIOD: Duration = Duration::from_millis(250);
 
 /// The states in which a task may have a container.
 const ALIVE: RangeInclusive<TaskState> = TaskState::Assigned..=TaskState::Running;
@@ -20,6 +25,10 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
     check_name(stack)?;
     // First, or a deployment in progress would create what is being removed.
     client.v1(&FORGET, &[stack]).raw().send().await?;
+    if is_being_removed(client, stack).await? {
+        print(&format!("Removing preview {stack} and its volumes\n"))?;
+        return if detach { Ok(()) } else { preview_gone(client, stack).await };
+    }
     let mut errors = Vec::new();
     let mut is_empty = true;
     for kind in ["service", "secret", "config", "network"] {
@@ -48,6 +57,21 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
         eprintln!("Nothing found in stack: {stack}");
     }
     if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
+}
+
+/// Whether the stack is a preview, which the leader takes apart by itself.
+async fn is_being_removed(client: &Client, stack: &str) -> Result<bool> {
+    match retry(client, || watch::status(client, stack)).await {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(false),
+        status => Ok(status?.removing),
+    }
+}
+
+async fn preview_gone(client: &Client, stack: &str) -> Result<()> {
+    wait_until(Changes::every(PREVIEW_PERIOD), async || {
+        Ok(if is_being_removed(client, stack).await? { Look::Pending } else { Look::Done(()) })
+    })
+    .await
 }
 
 async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> {

@@ -6,6 +6,8 @@ use crate::client::Client;
 use crate::commands::explain::harmless;
 use crate::commands::print;
 use crate::error::Result;
+use crate::local_time;
+use crate::render::human;
 use shoal_model::error::escaped;
 use shoal_model::quote::with_quote;
 use shoal_wire::docker::route::RouteTls;
@@ -60,7 +62,11 @@ pub(super) async fn show(
         format!("{name} is scaled to 0: `shoal svc scale {name}=1` starts it")
     });
     let addresses = routes.map(|routes| addresses(&routes, &services)).unwrap_or_default();
-    let lines = stopped.chain(addresses).map(|line| format!("  {}\n", escaped(&line)));
+    let expiry = status.expires_at.as_deref().and_then(human::parse).map(|at| {
+        format!("This preview and its data will be removed at {}", local_time::absolute(at))
+    });
+    let lines =
+        stopped.chain(addresses).chain(expiry).map(|line| format!("  {}\n", escaped(&line)));
     print(&format!("{heading}\n{}", lines.collect::<String>()))?;
     let conditions = health.map(|health| health.conditions).unwrap_or_default();
     outages(&conditions, &outcome.unchanged_services).iter().for_each(objects::warn);

@@ -32,6 +32,7 @@ pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
         eager: objects::detaches(flags.detach),
         timeout_ms: timeout.transpose()?.map(|ns| ns.unsigned_abs() / 1_000_000),
         canary: None,
+        expires_after_ms: None,
     })
 }
 

@@ -1,0 +1,74 @@
+//! The loop that removes previews when they expire. The decisions are in [`crate::rules::preview_removal`].
+
+use crate::rules::{IdSource, Moment, Pass, preview, preview_removal};
+use crate::runner::Reconciler;
+use crate::store::{Change, Entity, State};
+use shoal_model::Timestamp;
+
+#[derive(Debug, Default)]
+pub(super) struct PreviewLoop {
+    /// The time of the first pass.
+    start: Option<Moment>,
+    /// Whether the last pass has seen a preview that is being removed.
+    is_removing: bool,
+}
+
+impl PreviewLoop {
+    /// The time, without the jumps forward that the clock has made under this leader. A wrong clock must delete no data.
+    fn steady_time(&mut self, now: Moment) -> Timestamp {
+        let start = self.start.get_or_insert(now);
+        now.wall.min(start.wall.plus(now.elapsed.saturating_sub(start.elapsed)))
+    }
+}
+
+impl Reconciler for PreviewLoop {
+    const NAME: &'static str = "previews";
+
+    fn ignores(&self, change: &Change, _: &State) -> bool {
+        let is_of_preview =
+            matches!(change.newest(), Some(Entity::Stack(stack)) if stack.expiry.is_some());
+        !is_of_preview && !self.is_removing
+    }
+
+    fn reset(&mut self, _: &State) {}
+
+    fn note(&mut self, _: &Change, _: &State) {}
+
+    fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
+        let now = self.steady_time(now);
+        let mut pass = Pass::default();
+        self.is_removing = false;
+        for stack in state.stacks() {
+            let Some(expiry) = stack.expiry else { continue };
+            if expiry.is_removing {
+                self.is_removing = true;
+                pass.actions.extend(preview_removal::next_steps(state, stack));
+            } else if expiry.at <= now {
+                pass.actions.extend(preview::begin_removal(stack));
+            } else {
+                pass.wake_after(expiry.at.since(now));
+            }
+        }
+        pass
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_clock_that_jumps_forward_brings_no_expiry_nearer() {
+        let at = |wall, elapsed| Moment {
+            wall: Timestamp::from_seconds(wall),
+            elapsed: Duration::from_secs(elapsed),
+        };
+        let mut previews = PreviewLoop::default();
+        let times = [at(1_000, 0), at(1_010, 10), at(90_000, 20), at(500, 30)];
+        assert_eq!(
+            times.map(|now| previews.steady_time(now).seconds()),
+            [1_000, 1_010, 1_020, 500]
+        );
+    }
+}
