@@ -302,6 +302,9 @@ pub struct Cluster {
     /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to [`SLOWDOWN_MAX`]. The
     /// leader chooses it.
     pub slowdown: u32,
+    /// `None` until an admin first opens the port.
+    #[serde(default, with = "Setting::<9, 680>")]
+    pub access_port: Option<crate::access::port::AccessPort>,
 }
 
 /// Maximum length of [`Cluster::former_managers`].

@@ -111,6 +111,7 @@ impl Redact for Cluster {
             version_before_key: None,
             former_managers: self.former_managers,
             single_use_tokens: Vec::new(),
+            access_port: None,
             backup_policy: self.backup_policy.map(|policy| ClusterBackupPolicy {
                 repository: policy.repository.redacted(),
                 ..policy

@@ -81,6 +81,8 @@ pub enum Method {
     CheckProxy = 120,
     /// The floating addresses that the node is to hold ([`crate::floating::HoldAddresses`]).
     HoldAddresses = 130,
+    /// Whether the manager listens on the access port ([`crate::access::port::CheckAccessPort`]).
+    CheckAccessPort = 150,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -101,7 +103,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 39] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -116,6 +118,7 @@ impl Method {
         Self::RaftPreVote,
         Self::RaftJoin,
         Self::RaftMembers,
+        Self::CheckAccessPort,
         Self::Control,
         Self::ControlWatch,
         Self::ControlForward,
@@ -180,6 +183,7 @@ impl Method {
             | Self::HoldAddresses
             | Self::RequestHistory
             | Self::CheckIngress
+            | Self::CheckAccessPort
             | Self::CheckProxy
             | Self::ConnectToIngress
             | Self::Reach => Access::Manager,

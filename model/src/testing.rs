@@ -31,6 +31,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         slowdown: 1,
         former_managers: Vec::new(),
         single_use_tokens: Vec::new(),
+        access_port: None,
         backup_policy: None,
         backups: Default::default(),
         rehearsals: Default::default(),

@@ -140,6 +140,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RequestHistory => {
             vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32))]
         }
+        Method::CheckAccessPort => vec![frames!(None::<u16>)],
         Method::CheckProxy => vec![frames!(())],
         Method::ConnectToIngress => vec![frames!(std::net::IpAddr::from([127, 0, 0, 1]))],
         Method::HoldAddresses => vec![frames!(shoal_model::floating::FloatingOrders::default())],

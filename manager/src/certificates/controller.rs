@@ -82,7 +82,9 @@ impl Reconciler for CertificateController {
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let hosts = self.hosts.get_or_insert_with(|| {
             let secured = state.routes().filter(|route| route.spec.options.tls != RouteTls::Off);
-            secured.map(|route| route.spec.key.host.to_string()).collect()
+            let of_routes = secured.map(|route| &route.spec.key.host);
+            let of_port = state.open_port().and_then(|port| port.name.as_ref());
+            of_routes.chain(of_port).map(ToString::to_string).collect()
         });
         let own = self.own.get_or_insert_with(|| plan::own_certificates(state));
         let mut pass = objects::align(state, hosts, own, now.wall, ids).unwrap_or_else(|err| {

@@ -81,7 +81,9 @@ fn supply(
 ) -> (Source, Option<Issued>) {
     let own = plan::best_own(own, host, now);
     let source = plan::source_of(host, own, settings);
-    let may_share = source.is_ordered() && state.feature_level() >= level::V0_2;
+    // Ingress nodes have the key of a wildcard, so the access port orders its own.
+    let may_share =
+        source.is_ordered() && state.feature_level() >= level::V0_2 && !state.is_port_name(host);
     let Some(name) = wildcard::above(host).filter(|name| may_share && hosts.contains(name)) else {
         return (source, own.cloned());
     };

@@ -23,6 +23,7 @@ mod network;
 mod node;
 mod node_plan;
 mod plan;
+mod port;
 mod rebalance;
 mod records;
 mod route;

@@ -111,6 +111,7 @@ pub fn found(
         slowdown: 1,
         former_managers: Vec::new(),
         single_use_tokens: Vec::new(),
+        access_port: None,
         backup_policy: None,
         backups: Default::default(),
         unlock_key: None,

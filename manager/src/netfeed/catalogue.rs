@@ -318,14 +318,14 @@ impl Catalogue {
                 dirty.insert(NetKey::Node(node));
                 differences.followers.insert(node);
             }
-            NetKey::Routed(_) | NetKey::Routes(_) => {
+            NetKey::Routed(_) | NetKey::Routes(_) | NetKey::Site(_) => {
                 let before = before.map(|published| &*published.record);
                 let after = after.map(|it| it.0);
                 if self.targets.replace(state, before, after, dirty) {
                     differences.followers.extend(&self.proxies);
                 }
             }
-            NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) | NetKey::Site(_) => {}
+            NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) => {}
         }
     }
 

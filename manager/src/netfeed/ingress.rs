@@ -30,9 +30,11 @@ pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
 }
 
 pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
-    let routes =
-        state.routes_and_closed_of(service.id).map(|it| (it.spec.key.clone(), route(state, it)));
-    let routes: BTreeMap<_, _> = routes.collect();
+    // A spec with the access port's name is refused, but Traefik's labels may still ask for it.
+    let wanted = state.routes_and_closed_of(service.id);
+    let served = wanted.filter(|wanted| !state.is_port_name(wanted.spec.key.host.as_str()));
+    let routes: BTreeMap<_, _> =
+        served.map(|served| (served.spec.key.clone(), route(state, served))).collect();
     (!routes.is_empty()).then(|| NetRoutes {
         id: service.id,
         stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
@@ -66,8 +68,10 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
     }
 }
 
-pub(super) fn site(stored: &Certificate) -> Option<NetSite> {
+/// Of the access port's certificate, proxies get only the challenge.
+pub(super) fn site(state: &State, stored: &Certificate) -> Option<NetSite> {
     let certificate = match (stored.served(), stored.served_temporary()) {
+        _ if state.is_port_name(&stored.name) => None,
         (Some(issued), _) => in_pem(&issued.chain_der, &issued.key_der.0),
         (None, Some(temporary)) => {
             in_pem(std::slice::from_ref(&temporary.der), &temporary.key_der.0)
@@ -94,6 +98,8 @@ fn in_pem(chain_der: &[Vec<u8>], key: &[u8]) -> Option<SiteCertificate> {
 pub(super) struct Targets {
     /// How many services have routes.
     services: usize,
+    /// How many challenges there are to answer. That of the access port needs proxies even without a route.
+    challenges: usize,
     /// The ports of each service that routes lead to or ask for pages, and how many routes lead to each.
     served: BTreeMap<(ServiceId, u16), usize>,
     /// The services that authenticate requests, and how many routes ask each.
@@ -137,10 +143,14 @@ impl Targets {
         self.networks.keys()
     }
 
+    const fn needs_proxies(&self) -> bool {
+        self.services > 0 || self.challenges > 0
+    }
+
     /// False for the records that exist only for the sake of a route, if there is none.
     pub(super) fn need(&self, state: &State, key: NetKey) -> bool {
         match key {
-            NetKey::Proxy(_) => self.services > 0,
+            NetKey::Proxy(_) => self.needs_proxies(),
             NetKey::Routed(id) => {
                 state.routes_of(id).next().is_some()
                     || self.served.range((id, 0)..=(id, u16::MAX)).next().is_some()
@@ -160,7 +170,7 @@ impl Targets {
         after: Option<&NetRecord>,
         dirty: &mut BTreeSet<NetKey>,
     ) -> bool {
-        let had_routes = self.services > 0;
+        let needed_proxies = self.needs_proxies();
         let mut moved = false;
         // The new record counts first, so that what both have is never gone in between.
         for (record, more) in [(after, true), (before, false)] {
@@ -175,10 +185,14 @@ impl Targets {
                     dirty.insert(NetKey::Routed(routes.id));
                     self.count_ports(state, routes, more, dirty);
                 }
+                Some(NetRecord::Site(site)) if site.challenge.is_some() => {
+                    let step = if more { 1 } else { -1 };
+                    self.challenges = self.challenges.saturating_add_signed(step);
+                }
                 _ => {}
             }
         }
-        if had_routes != (self.services > 0) {
+        if needed_proxies != self.needs_proxies() {
             dirty.extend(state.nodes().map(|node| NetKey::Proxy(node.id)));
         }
         moved
@@ -240,9 +254,11 @@ pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>
         }
         (ObjectKey::Certificate(id), ..) => dirty.extend([NetKey::Site(id)]),
         (_, Some(Entity::Cluster(old)), Some(Entity::Cluster(new))) => {
+            let has_other_port = old.access_port != new.access_port;
             let old = &old.spec;
             let new = &new.spec;
-            if old.proxy != new.proxy || old.traefik_labels != new.traefik_labels {
+            if has_other_port || old.proxy != new.proxy || old.traefik_labels != new.traefik_labels
+            {
                 dirty_all(state, dirty);
             }
         }

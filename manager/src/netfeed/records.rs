@@ -42,7 +42,7 @@ pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
         NetKey::Routed(id) => routed(state, state.service(id)?).map(NetRecord::Routed),
         NetKey::Proxy(id) => ingress::proxy(state, state.node(id)?).map(NetRecord::Proxy),
         NetKey::Routes(id) => ingress::routes(state, state.service(id)?).map(NetRecord::Routes),
-        NetKey::Site(id) => ingress::site(state.certificate(id)?).map(NetRecord::Site),
+        NetKey::Site(id) => ingress::site(state, state.certificate(id)?).map(NetRecord::Site),
         NetKey::Network(id) => Some(NetRecord::Network(network(state.network(id)?))),
         NetKey::Lease(network, node) => Some(NetRecord::Lease(lease(state.lease(network, node)?))),
         NetKey::Service(id) => service(state.service(id)?).map(NetRecord::Service),

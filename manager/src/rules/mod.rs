@@ -20,6 +20,7 @@
 //! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
 //! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
 //! * `entrance` says which ingress nodes are in service, and when one that leaves may go.
+//! * [`port`] checks the settings of the access port, and says how clients reach it.
 //! * `records` plans the DNS records of the routes' names.
 //! * [`ingress_ports`] tells a closed port of an ingress node from one that is only restricted.
 //! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
@@ -44,6 +45,7 @@ pub(crate) mod one_off;
 pub mod orchestrator;
 mod pass;
 pub(crate) mod platforms;
+pub mod port;
 pub(crate) mod preview;
 pub(crate) mod preview_removal;
 pub(crate) mod progress;

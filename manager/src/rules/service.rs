@@ -257,6 +257,7 @@ fn check_size(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
 /// Checks the routes, and that the networks exist and are user-defined.
 fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     validate::routes(state, spec)?;
+    super::port::check_service(state, spec)?;
     let removed = state.cluster().is_some_and(|cluster| cluster.spec.manual_ingress);
     let is_routed_only = spec.needs_ingress_network() && !spec.endpoint.has_ingress_ports();
     if is_routed_only && removed && state.ingress_network().is_none() {

@@ -20,6 +20,7 @@ mod networks;
 mod nodes;
 mod ownership;
 mod placement;
+mod port;
 mod removals;
 mod repositories;
 mod routes;

@@ -7,6 +7,7 @@ mod credential;
 mod grant;
 mod identity;
 mod pattern;
+pub mod port;
 mod rights;
 
 pub use credential::{

@@ -586,6 +586,18 @@ requests! {
     } -> ();
     /// Succeeds if the caller may run commands in this task, copy its files and reach its ports. Nothing is written.
     MayEnter(TaskId) -> ();
+    /// The settings of the access port, and the ways to it.
+    GetAccessPort -> crate::access::port::PortView;
+    /// Opens the access port. A setting that is `None` stays as it was.
+    OpenAccessPort {
+        number: Option<u16>,
+        name: Option<crate::route::Host>,
+        removes_name: bool,
+        /// DER of a root. If the port still has that one, it gets another. So a repeated request replaces it only once.
+        retired_root: Option<Vec<u8>>,
+    } -> ();
+    /// Closes the access port, and keeps its settings.
+    CloseAccessPort -> ();
 }
 
 impl ControlRequest {

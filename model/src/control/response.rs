@@ -93,6 +93,7 @@ pub enum ControlResponse {
     /// Part of a list of identities.
     Identities(Vec<IdentityView>),
     Credential(Box<CredentialView>),
+    AccessPort(Box<crate::access::port::PortView>),
 }
 
 /// A value that answers a request.
@@ -168,6 +169,7 @@ macro_rules! response {
 impl Response for Cluster {
     fn into_frames(mut self) -> Vec<ControlResponse> {
         self.root_ca.key_der.0.clear();
+        self.access_port = self.access_port.map(crate::access::port::AccessPort::without_key);
         if let Some(RootRotation::Announcing(other) | RootRotation::Retiring(other)) =
             &mut self.root_rotation
         {
@@ -222,6 +224,7 @@ response!(Entrance(Box<EntranceView>));
 response!(LeaveProgress(LeaveProgress));
 response!(DnsRecords(Box<RecordsView>));
 response!(Replacement(Box<Replacement>));
+response!(AccessPort(Box<crate::access::port::PortView>));
 response!(Identity(Box<IdentityView>));
 response!(Identities(Vec<IdentityView>));
 response!(Credential(Box<CredentialView>));

@@ -186,7 +186,10 @@ impl Link {
 
     async fn reconcile(&mut self) -> Result<(), ProxyError> {
         let result = match self.wanted.clone() {
-            Some(state) if state.routes.is_empty() => self.end().await,
+            // The access port's name is proved through the proxy, even in a cluster without routes.
+            Some(state) if state.routes.is_empty() && state.challenges.is_empty() => {
+                self.end().await
+            }
             Some(state) => self.send(&state).await,
             None => Ok(()),
         };

@@ -13,15 +13,18 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use shoal_model::certificate::{Issued, PRIVATE_DOMAINS, Source, Temporary};
 use shoal_model::cluster::{Redacted, RootCa};
 use shoal_model::{ClusterId, Timestamp};
+use std::net::IpAddr;
 use std::time::Duration;
 use x509_cert::Certificate;
 use x509_cert::attr::Attribute;
+use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::constraints::name::GeneralSubtree;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages,
     NameConstraints, SubjectAltName,
 };
+use x509_cert::name::Name;
 use x509_cert::request::{CertReq, CertReqInfo, ExtensionReq, Version};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -175,6 +178,25 @@ pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509E
             excluded_subtrees: Some(excluded.into_iter().collect::<der::Result<_>>()?),
         })?,
     ];
+    self_signed_root(key, name, extensions, now)
+}
+
+/// Makes the root of the access port. Only clients of that port are meant to trust it.
+pub fn port_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509Error> {
+    let name = x509::name(&[(CN, "Shoal access port"), (O, &cluster_id.to_string())])?;
+    let extensions = vec![
+        critical(&BasicConstraints { ca: true, path_len_constraint: Some(0) })?,
+        critical(&KeyUsage(KeyUsages::KeyCertSign.into()))?,
+    ];
+    self_signed_root(KeyPair::generate()?, name, extensions, now)
+}
+
+fn self_signed_root(
+    key: KeyPair,
+    name: Name,
+    extensions: Vec<Extension>,
+    now: Timestamp,
+) -> Result<RootCa, X509Error> {
     let signer = RootKey::from_pkcs8_der(&key.pkcs8_der)?;
     let issuer = Issuer { name: name.clone(), key: signer, identifier: None };
     let validity = period(now, super::ROOT_VALIDITY)?;
@@ -184,6 +206,25 @@ pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509E
 
 /// Issues a certificate with a new key from a [`local_root`].
 pub fn issue_local(root: &RootCa, host: &str, now: Timestamp) -> Result<Issued, SiteError> {
+    issue_for(root, &[host], &[], now)
+}
+
+/// Issues a server's certificate with a new key, for at least one host and any number of addresses.
+pub fn issue_for(
+    root: &RootCa,
+    hosts: &[&str],
+    addresses: &[IpAddr],
+    now: Timestamp,
+) -> Result<Issued, SiteError> {
+    let addresses = addresses.iter().map(|address| {
+        let octets = match address {
+            IpAddr::V4(address) => address.octets().to_vec(),
+            IpAddr::V6(address) => address.octets().to_vec(),
+        };
+        OctetString::new(octets).map(GeneralName::IpAddress)
+    });
+    let names = hosts.iter().map(|host| dns_name(host)).chain(addresses);
+    let names: Vec<_> = names.collect::<der::Result<_>>()?;
     let unreadable = |_: CaError| X509Error::RootKey;
     let issuer = Authority::load(root).map_err(unreadable)?.issuer;
     let key = KeyPair::generate()?;
@@ -193,7 +234,7 @@ pub fn issue_local(root: &RootCa, host: &str, now: Timestamp) -> Result<Issued, 
         critical(&KeyUsage(KeyUsages::DigitalSignature.into()))?,
         extension(&ExtendedKeyUsage(vec![ID_KP_SERVER_AUTH]))?,
         extension(&AuthorityKeyIdentifier { key_identifier, ..Default::default() })?,
-        extension(&SubjectAltName(vec![dns_name(host)?]))?,
+        extension(&SubjectAltName(names))?,
     ];
     let subject = x509::name(&[(O, "Shoal")])?;
     let leaf = issuer.sign(subject, &key.public, period(now, LOCAL_VALIDITY)?, extensions)?;

@@ -24,6 +24,7 @@ pub mod mesh;
 pub mod one_off;
 pub mod placement;
 pub mod plan;
+pub mod port;
 pub mod progress;
 pub mod replacement;
 pub mod restore;

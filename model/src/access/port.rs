@@ -1,0 +1,156 @@
+//! The access port, on which the managers serve the API and the dashboard to those who log in.
+//!
+//! See `docs/reference/access-port.md`.
+
+use crate::NodeId;
+use crate::cluster::RootCa;
+use crate::error::printable;
+use crate::query::NodeQuery;
+use crate::route::Host;
+use crate::rpc::{Method, RpcError};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+/// The TCP port that is opened unless the admin chooses another.
+pub const DEFAULT_PORT: u16 = 7443;
+
+/// The name that Shoal's client asks for in TLS, at whichever address it connects. It is in no DNS.
+pub const SERVER_NAME: &str = "access.shoal.invalid";
+
+/// How long a manager that is [asked](CheckAccessPort) waits for its listener to follow the store.
+pub const SETTLE_TIME_MAX: Duration = Duration::from_secs(5);
+
+const TEXT_CHARS_MAX: usize = 512;
+const FIREWALL_LINES_MAX: usize = 4;
+
+/// The settings of the port. They stay when it is closed, so that all logins work again once it is opened.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessPort {
+    pub is_open: bool,
+    /// The TCP port on every manager.
+    pub number: u16,
+    /// The name for browsers. It gets a certificate like the host of a route, and no route may have it.
+    pub name: Option<Host>,
+    /// Signs the certificates that the managers show to Shoal's and Docker's clients, and nothing else. It is not the
+    /// authority of the nodes, so a rotation of that leaves all logins as they are.
+    pub root: RootCa,
+}
+
+impl AccessPort {
+    /// A copy for users.
+    #[must_use]
+    pub fn without_key(mut self) -> Self {
+        self.root.key_der.0.clear();
+        self
+    }
+}
+
+/// What a client needs in order to reach the port. It holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PortView {
+    pub is_open: bool,
+    pub number: u16,
+    pub name: Option<Host>,
+    /// DER of [`AccessPort::root`]. It is empty until the port is first opened.
+    pub root_der: Vec<u8>,
+    /// In the order of their names.
+    pub managers: Vec<PortManager>,
+}
+
+/// A manager, as the clients of the port reach it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortManager {
+    pub node_id: NodeId,
+    pub name: String,
+    /// The public addresses that an admin has confirmed, and then the one that the other managers use.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl PortView {
+    /// SHA-256 of the root's DER, by which a client recognises the cluster.
+    pub fn pin(&self) -> [u8; 32] {
+        Sha256::digest(&self.root_der).into()
+    }
+
+    /// Each way to the port as `HOST:PORT`: the name first, and then the addresses of the managers.
+    pub fn authorities(&self) -> Vec<String> {
+        let named = self.name.iter().map(|name| format!("{name}:{}", self.number));
+        let addresses = self.managers.iter().flat_map(|manager| &manager.addresses);
+        named.chain(addresses.map(|ip| SocketAddr::new(*ip, self.number).to_string())).collect()
+    }
+
+    /// The dashboard's address without a path, as a browser writes it. Links and redirects use it, and never the `Host` of
+    /// a request. `None` while the port is closed.
+    pub fn origin(&self) -> Option<String> {
+        let authority = self.authorities().into_iter().next().filter(|_| self.is_open)?;
+        Some(origin_of(&authority))
+    }
+}
+
+/// The origin of the page that is served at `HOST:PORT`.
+pub fn origin_of(authority: &str) -> String {
+    format!("https://{}", authority.strip_suffix(":443").unwrap_or(authority))
+}
+
+/// Asks a manager whether it listens. The manager first waits, for at most [`SETTLE_TIME_MAX`], until it listens as expected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckAccessPort {
+    /// The port and the [pin](PortView::pin) of its root. `None`: it is closed.
+    pub expected: Option<(u16, [u8; 32])>,
+}
+
+/// The answer to [`CheckAccessPort`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PortCheck {
+    /// The port on which it listens, and the pin of the root that it shows there.
+    pub listening: Option<(u16, [u8; 32])>,
+    /// Why it does not listen although the port is open.
+    pub problem: Option<String>,
+    /// How to open the port in the machine's own firewall, if that closes it.
+    pub firewall: Vec<String>,
+}
+
+impl NodeQuery for CheckAccessPort {
+    const METHOD: Method = Method::CheckAccessPort;
+    type Request = Self;
+    type Frame = PortCheck;
+    type Answer = PortCheck;
+
+    fn deadline(&self) -> Duration {
+        SETTLE_TIME_MAX * 2
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self {
+        *self
+    }
+
+    fn check(&self, frame: PortCheck) -> Result<PortCheck, RpcError> {
+        let PortCheck { listening, problem, firewall } = frame;
+        let shown = |text: &String| printable(text, TEXT_CHARS_MAX);
+        let firewall = firewall.iter().take(FIREWALL_LINES_MAX).map(shown).collect();
+        Ok(PortCheck { listening, problem: problem.as_ref().map(shown), firewall })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_origin_is_the_name_or_else_the_first_address() {
+        let addresses = vec!["2001:db8::1".parse().unwrap()];
+        let manager = PortManager { node_id: NodeId::from_bits(1), name: String::new(), addresses };
+        let managers = vec![manager];
+        let view = PortView { is_open: true, number: 7443, managers, ..PortView::default() };
+        assert_eq!(view.origin().unwrap(), "https://[2001:db8::1]:7443");
+        let named = PortView { name: "a.example.com".parse().ok(), number: 443, ..view };
+        assert_eq!(named.origin().unwrap(), "https://a.example.com");
+        assert_eq!(PortView { is_open: false, ..named }.origin(), None);
+    }
+}
