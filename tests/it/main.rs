@@ -101,6 +101,7 @@ mod storage;
 mod stories;
 mod stubborn;
 mod systemd;
+mod team;
 mod terminals;
 mod trouble;
 mod tunnels;

@@ -1,0 +1,67 @@
+# shellcheck shell=bash
+# Previews of a shop's own file, beside the shop.
+. "${0%/*}/../prelude.sh"
+
+cat >compose.yaml <<END
+services:
+  db:
+    image: busybox
+    command: sh -c 'hostname >>/data/rows; exec sleep 600'
+    stop_signal: SIGKILL
+    secrets: [password]
+    volumes: ["data:/data"]
+    deploy:
+      update_config: {monitor: 100ms}
+      placement: {constraints: [node.role == worker]}
+volumes:
+  data:
+    x-backup: {to: $PWD/backups, secret: password, schedule: "@yearly"}
+secrets:
+  password: {content: RESTIC_PASSWORD=words}
+END
+deploy() { shoal stack deploy -c compose.yaml "$@"; }
+on_disk() { sorted on worker1 docker volume ls -q; }
+# All that the cluster has of a stack.
+parts() { local kind; for kind in service network secret; do docker $kind ls -qf "label=com.docker.stack.namespace=$1"; done; }
+is_gone() { refused 'has no versions' shoal stack history "$1" && is '' parts "$1"; }
+
+deploy shop
+refused 'was not created with an expiry' deploy --expires 1h shop
+create old --label com.docker.stack.namespace=by-docker busybox sleep 600
+refused 'was not created with an expiry' deploy --expires 1h by-docker
+
+# It makes no backups, whoever asks for them.
+deploy --expires 3d pr-1 >told 2>&1
+has 'a preview makes no backups' cat told
+has 'will be removed at' cat told
+is '<nil>' volume pr-1_data '{{printf "%v" .Policy.Backup}}'
+refused 'makes no backups' shoal volume backup pr-1_data --to "$PWD/other" --secret pr-1_password
+has 'will be removed at' deploy pr-1
+
+# It takes no volume of the shop, by its file or by Docker's client.
+printf 'volumes:\n  data: {name: shop_data}\n' >named.yaml
+refused 'only volumes that it makes itself' deploy -c named.yaml --expires 1h pr-2
+refused 'only volumes that it makes itself' update --mount-add source=shop_data,target=/shop pr-1_db
+is_gone pr-2
+
+is 'pr-1_data shop_data' on_disk
+has 'Removing preview' shoal stack rm pr-1
+is_gone pr-1
+is shop_data on_disk
+
+# One that expires keeps what others use, and what was on the node before it.
+deploy --expires 1h pr-3
+create report --replicas 0 --mount source=pr-3_data,target=/data busybox sleep 600
+on worker1 docker volume create pr-4_data
+deploy --expires 1h pr-4
+deploy --expires 1h pr-5
+for name in pr-3 pr-4 pr-5; do deploy --detach --expires 1s $name; done
+for name in pr-3 pr-4 pr-5; do soon is_gone $name; done
+is 'pr-3_data pr-4_data shop_data' on_disk
+is 1/1 replicas shop_db
+is 1 lines shoal svc exec shop_db cat /data/rows
+
+# The data of a stack that was removed is not a preview's to take.
+shoal stack rm shop
+docker service rm report
+refused 'was there before the preview' deploy --expires 1h pr-3
