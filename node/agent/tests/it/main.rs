@@ -16,5 +16,6 @@ fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;
     }
+    shared::leave_machines_network();
     own_main::run_all(&[tasks::TESTS], &[])
 }

@@ -23,5 +23,6 @@ fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;
     }
+    shared::leave_machines_network();
     own_main::run_all(&[containers::TESTS, dialect::TESTS, docker_cli::TESTS, refusals::TESTS], &[])
 }

@@ -337,7 +337,8 @@ fn published_port() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        let mut config = shell("while :; do echo hello | nc -l -p 80; done");
+        // This server goes on listening, also if a connection that the client has given up never ends.
+        let mut config = shell("exec nc -ll -p 80 -e echo hello");
         config.host.port_bindings.insert("80".parse().unwrap(), vec![PortBinding::default()]);
         let id = engine.create(None, config).await.unwrap().id.to_string();
         engine.start_container(&id).await.unwrap();
@@ -347,18 +348,20 @@ fn published_port() {
         assert_eq!(address.octets(), [10, 213, site.subnet(), 2]);
         let gateway = format!("10.213.{}.1:{port}", site.subnet());
         let mut text = [0; 6];
+        let mut last = None;
         for _ in 0..3000 {
             let answer = async {
                 let mut stream = tokio::net::TcpStream::connect(&gateway).await?;
                 stream.read_exact(&mut text).await
             };
-            if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_secs(1), answer).await {
+            last = Some(tokio::time::timeout(Duration::from_secs(1), answer).await);
+            if let Some(Ok(Ok(_))) = last {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let log = log_text(&engine, &id).await;
-        assert_eq!(&text, b"hello\n", "the container says: {log}");
+        assert_eq!(&text, b"hello\n", "the last attempt: {last:?}; the container says: {log}");
         site.close(engine).await;
     });
 }

@@ -1,7 +1,7 @@
 //! The engine on the real kernel with the real runtime. Needs root; the binary of these tests is its own shim.
 //!
-//! The engines of the tests share this machine: each has its own data root, run root, cgroup parent, instance tag and
-//! bridge subnet, and removes what it has made.
+//! Each run has a network namespace of its own. Each engine has its own data root, run root, cgroup parent, instance tag
+//! and bridge subnet, and removes what it has made.
 
 #![expect(clippy::unwrap_used, reason = "a test ends at what it did not expect")]
 
@@ -29,6 +29,7 @@ fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("freezer") {
         return freeze::engine_process();
     }
+    shared::leave_machines_network();
     own_main::run_all(
         &[
             freeze::TESTS,

@@ -22,6 +22,16 @@ pub(crate) fn as_shim() -> Option<ExitCode> {
     })
 }
 
+/// Gives this program a network of its own, so that no link, route or rule of another test meets its engines. Call it
+/// before any thread is started. A user who is not root can only list the tests, and needs none.
+pub(crate) fn leave_machines_network() {
+    if nix::unistd::geteuid().is_root() {
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+        let up = std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status();
+        assert!(up.unwrap().success());
+    }
+}
+
 /// Runs a test's future on a runtime like the daemon's.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_multi_thread()

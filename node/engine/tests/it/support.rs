@@ -69,11 +69,8 @@ impl Site {
     pub(crate) fn links(&self) -> usize {
         let tag = self.options().instance;
         let prefix = format!("s{}v", tag.as_str());
-        std::fs::read_dir("/sys/class/net")
-            .unwrap()
-            .flatten()
-            .filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
-            .count()
+        let links = nix::net::if_::if_nameindex().unwrap();
+        links.iter().filter(|link| link.name().to_string_lossy().starts_with(&prefix)).count()
     }
 
     /// Shims of this engine.
