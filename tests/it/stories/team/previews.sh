@@ -61,7 +61,6 @@ is 'pr-3_data pr-4_data shop_data' on_disk
 is 1/1 replicas shop_db
 is 1 lines shoal svc exec shop_db cat /data/rows
 
-# The data of a stack that was removed is not a preview's to take.
-shoal stack rm shop
+# What has outlived one preview is not for the next one of that name to take.
 docker service rm report
 refused 'was there before the preview' deploy --expires 1h pr-3
