@@ -147,4 +147,5 @@ pub mod store;
 pub mod testing;
 pub mod volume_feeds;
 
+pub use alerts::{SendError, post_signed};
 pub use manager::{Manager, ManagerHandle, ManagerOptions, Start};

@@ -214,6 +214,28 @@ impl RootCa {
     }
 }
 
+/// The settings of the access port. They stay when it is closed, so that all logins work again once it is opened.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessPort {
+    pub is_open: bool,
+    /// The TCP port on every manager.
+    pub number: u16,
+    /// The name for browsers. It gets a certificate like the host of a route, and no route may have it.
+    pub name: Option<crate::route::Host>,
+    /// Signs the certificates that the managers show to Shoal's and Docker's clients, and nothing else. It is not the
+    /// authority of the nodes, so a rotation of that leaves all logins as they are.
+    pub root: RootCa,
+}
+
+impl AccessPort {
+    /// A copy for users.
+    #[must_use]
+    pub fn without_key(mut self) -> Self {
+        self.root.key_der.0.clear();
+        self
+    }
+}
+
 /// A change of the certificate authority. A step ends when every node has reported its [`Trust`], so any two nodes
 /// accept each other at all times.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,12 +321,15 @@ pub struct Cluster {
     pub backups: Backups,
     #[serde(default, with = "Added::<9, 31>")]
     pub rehearsals: StateRehearsals,
+    /// Empty in every answer of the leader, because it has the receivers' keys. Each manager reads its own copy.
+    #[serde(default, with = "Setting::<9, 740>")]
+    pub audit: crate::audit::AuditSettings,
     /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to [`SLOWDOWN_MAX`]. The
     /// leader chooses it.
     pub slowdown: u32,
     /// `None` until an admin first opens the port.
     #[serde(default, with = "Setting::<9, 680>")]
-    pub access_port: Option<crate::access::port::AccessPort>,
+    pub access_port: Option<AccessPort>,
 }
 
 /// Maximum length of [`Cluster::former_managers`].

@@ -170,6 +170,8 @@ kinds! {
     DnsNameTaken = "dns_name_taken",
     /// The DNS records of the routes' names can't be made, read or changed.
     DnsRecordsFailing = "dns_records_failing",
+    /// A manager can't write its audit records, or a receiver does not take them.
+    AuditFailing = "audit_failing",
 }
 
 impl ConditionKind {

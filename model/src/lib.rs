@@ -43,6 +43,7 @@
 pub mod access;
 pub mod access;
 pub mod alert;
+pub mod audit;
 mod author;
 pub mod automation;
 mod autoscale;

@@ -1,5 +1,6 @@
 //! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See docs/reference/reach.md.
 
+use crate::codec::Setting;
 use crate::stack_images::BuildScope;
 use crate::{ContainerId, TaskId};
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,36 @@ pub struct ReachRequest {
     pub target: Target,
     /// Who has asked the manager, as `USER@NODE`. The node names them in its events.
     pub author: String,
+    /// Narrows a tunnel to the API. The manager records the purpose and can't see the bytes, so the node enforces it.
+    #[serde(default, with = "Setting::<9, 741>")]
+    pub purpose: Option<Purpose>,
+}
+
+/// What a tunnel to the API of a task's node is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    Exec,
+    /// The streams of a one-off task.
+    Attach,
+    CopyIn,
+    CopyOut,
+}
+
+impl Purpose {
+    /// The request header in which a client names it. A manager of 0.1.0 ignores that.
+    pub const HEADER: &str = "shoal-purpose";
+    /// Every purpose.
+    pub const ALL: [Self; 4] = [Self::Exec, Self::Attach, Self::CopyIn, Self::CopyOut];
+
+    /// The word in the header.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Exec => "exec",
+            Self::Attach => "attach",
+            Self::CopyIn => "copy-in",
+            Self::CopyOut => "copy-out",
+        }
+    }
 }
 
 /// The far end of a tunnel.

@@ -118,6 +118,7 @@ impl Redact for Cluster {
             }),
             backups: self.backups.redacted(),
             rehearsals: self.rehearsals.redacted(),
+            audit: crate::audit::AuditSettings::default(),
         }
     }
 }

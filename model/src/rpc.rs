@@ -83,6 +83,10 @@ pub enum Method {
     HoldAddresses = 130,
     /// Whether the manager listens on the access port ([`crate::access::port::CheckAccessPort`]).
     CheckAccessPort = 150,
+    /// A page of the node's audit records.
+    Audit = 145,
+    /// How full the node's audit journals are, and how far they were sent.
+    AuditState = 146,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -103,7 +107,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 41] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -124,6 +128,8 @@ impl Method {
         Self::ControlForward,
         Self::TaskLogs,
         Self::Events,
+        Self::Audit,
+        Self::AuditState,
         Self::NetCheck,
         Self::Usage,
         Self::TaskLoads,
@@ -172,6 +178,8 @@ impl Method {
             | Self::ControlForward
             | Self::TaskLogs
             | Self::Events
+            | Self::Audit
+            | Self::AuditState
             | Self::NetCheck
             | Self::Usage
             | Self::TaskLoads

@@ -35,6 +35,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         backup_policy: None,
         backups: Default::default(),
         rehearsals: Default::default(),
+        audit: Default::default(),
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,

@@ -129,6 +129,9 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::ControlWatch => vec![frames!(WatchRequest::default())],
         Method::TaskLogs => vec![frames!(LogsRequest::default())],
         Method::Events => vec![frames!("{}")],
+        // No filter, no bounds, and forwards.
+        Method::Audit => vec![frames!([0u8; 11])],
+        Method::AuditState => vec![frames!(())],
         Method::RaftMembers | Method::NetCheck | Method::Usage | Method::CheckIngress => {
             vec![frames!(())]
         }
@@ -157,6 +160,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
             vec![frames!(ReachRequest {
                 task_id: TaskId::from_bits(1),
                 target: Target::Api,
+                purpose: None,
                 author: String::new()
             })]
         }

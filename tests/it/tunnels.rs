@@ -168,7 +168,7 @@ fn root_only_managers_reach_in_and_only_into_the_task() {
         let open = async |from: &Endpoint, target| -> Result<DuplexStream, String> {
             let mut stream = from.open(addr, Expect::AnyNode, Method::Reach).await.unwrap();
             stream
-                .send(&ReachRequest { task_id, target, author: String::new() })
+                .send(&ReachRequest { task_id, target, author: String::new(), purpose: None })
                 .await
                 .map_err(|err| err.to_string())?;
             let answer =

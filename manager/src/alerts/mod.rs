@@ -17,3 +17,4 @@ mod tests;
 pub(crate) use cluster::ClusterAlerts;
 pub(crate) use quorum::{FILE_NAME, QuorumAlerts};
 pub(crate) use send::send;
+pub use send::{SendError, post_signed};

@@ -5,7 +5,7 @@ use crate::store::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use http::header::{HeaderName, RETRY_AFTER};
+use http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use http::{Method, StatusCode};
 use ring::hmac;
 use shoal_http::{Client, Payload, Proxies, Request, RequestError, Trust};
@@ -23,7 +23,7 @@ const CAUSE_CHARS_MAX: usize = 200;
 
 /// Why a receiver did not take a request. It holds neither the URL's path nor the answer's body, which may repeat it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SendError {
+pub enum SendError {
     #[error("it answers `{status}`")]
     Status { status: StatusCode, retry_after: Option<Duration> },
     #[error("it did not answer within {} s", TIMEOUT.as_secs())]
@@ -68,17 +68,39 @@ pub(crate) fn send(
     for alert in message.alerts.iter_mut().filter(|_| !spec.gets_quotes) {
         alert.condition = alert.condition.clone().without_quote();
     }
-    let mut content = content(spec.form, &cluster, &message, now);
-    let id = format!("msg_{}", message.id);
+    let content = content(spec.form, &cluster, &message, now);
+    let method = if spec.form == Form::Heartbeat { Method::GET } else { Method::POST };
+    signed((&spec.url.0, &spec.key.0), method, (format!("msg_{}", message.id), now), content)
+}
+
+/// Posts `body` once to a URL, signed with a key as an alert is. `id` is the same in every attempt.
+///
+/// # Errors
+/// The receiver did not take it.
+pub fn post_signed(
+    url_and_key: (&str, &[u8]),
+    id: String,
+    (media_type, body): (&str, Vec<u8>),
+    now: Timestamp,
+) -> BoxFuture<'static, Result<(), SendError>> {
+    let headers = vec![(CONTENT_TYPE, media_type.to_owned())];
+    signed(url_and_key, Method::POST, (id, now), Content { headers, body })
+}
+
+fn signed(
+    (url, key): (&str, &[u8]),
+    method: Method,
+    (id, now): (String, Timestamp),
+    mut content: Content,
+) -> BoxFuture<'static, Result<(), SendError>> {
     let seconds = now.seconds().to_string();
-    let signature = signature(&spec.key.0, &id, &seconds, &content.body);
+    let signature = signature(key, &id, &seconds, &content.body);
     content.headers.extend([
         (HeaderName::from_static("webhook-id"), id),
         (HeaderName::from_static("webhook-timestamp"), seconds),
         (HeaderName::from_static("webhook-signature"), signature),
     ]);
-    let method = if spec.form == Form::Heartbeat { Method::GET } else { Method::POST };
-    let url = spec.url.0.clone();
+    let url = url.to_owned();
     Box::pin(async move {
         let answer = tokio::time::timeout(TIMEOUT, request(&url, method, content)).await;
         answer.unwrap_or(Err(SendError::Timeout))

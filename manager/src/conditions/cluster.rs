@@ -24,6 +24,7 @@ pub(super) fn of_cluster(inputs: &Inputs<'_>, cluster: &Cluster) -> Vec<Option<F
         fragile_quorum(inputs, &about),
         broken_paths(inputs, &about, cluster),
         undelivered(inputs, &about),
+        failing_audit(inputs, &about, cluster),
     ]);
     findings
 }
@@ -39,6 +40,26 @@ fn undelivered(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let reason = format!("alerts are not delivered to {names}");
     let finding = about.warning(Kind::AlertsUndelivered, &reason, "shoal alert ls");
     (!failing.is_empty()).then(|| finding.quoting(&errors).after(MINUTE))
+}
+
+/// A demoted manager can't take its report back, so only those of managers count.
+fn failing_audit(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
+    let mut troubles = Vec::new();
+    for (node_id, trouble) in &cluster.audit.keepers {
+        let manager = inputs.state.node(*node_id).filter(|node| node.manager.is_some());
+        let (Some(manager), Some(trouble)) = (manager, trouble) else { continue };
+        let name = manager.display_name();
+        if trouble.is_disk_failing {
+            troubles.push(format!("`{name}` can't write audit records to its disk"));
+        }
+        let receivers = cluster.audit.receivers.iter();
+        for receiver in receivers.filter(|receiver| trouble.receivers.contains(&receiver.id)) {
+            troubles.push(format!("`{name}` can't send audit records to `{}`", receiver.name));
+        }
+    }
+    let is_failing = !troubles.is_empty();
+    let reason = listed(troubles);
+    is_failing.then(|| about.warning(Kind::AuditFailing, &reason, "shoal audit status"))
 }
 
 /// A cluster with a single manager is the user's choice, so that is never reported.

@@ -143,7 +143,8 @@ fn is_backed_up_to(cluster: &Cluster, location: &str) -> bool {
     cluster.backup_policy.as_ref().is_some_and(|policy| policy.repository.location == location)
 }
 
-async fn change(
+/// Edits the cluster object, and writes it if that has changed anything.
+pub(super) async fn change(
     call: Call<'_>,
     edit: impl Fn(&State, &mut Cluster) -> Result<(), Failure> + Send + Sync,
 ) -> Result<(), Failure> {

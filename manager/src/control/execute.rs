@@ -31,6 +31,8 @@ impl Context {
             ControlRequest::SetAcmeSettings(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RenewCertificate(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RotateCertificateKeys(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ChangeAudit(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ReportAudit(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListReceivers(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AddReceiver(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveReceiver(it) => it.handle(call).await?.into_frames(),

@@ -6,6 +6,7 @@
 
 mod alert;
 mod answer;
+mod audit;
 mod builds;
 mod certificate;
 mod cluster;

@@ -119,6 +119,7 @@ pub fn found(
         version_before_key: None,
         root_rotation: None,
         rehearsals: Default::default(),
+        audit: Default::default(),
     };
     // The level comes first: the settings, and a request right after `init`, may need it.
     let first = vec![

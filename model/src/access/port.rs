@@ -2,8 +2,9 @@
 //!
 //! See `docs/reference/access-port.md`.
 
+pub use crate::cluster::AccessPort;
+
 use crate::NodeId;
-use crate::cluster::RootCa;
 use crate::error::printable;
 use crate::query::NodeQuery;
 use crate::route::Host;
@@ -24,28 +25,6 @@ pub const SETTLE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const TEXT_CHARS_MAX: usize = 512;
 const FIREWALL_LINES_MAX: usize = 4;
-
-/// The settings of the port. They stay when it is closed, so that all logins work again once it is opened.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccessPort {
-    pub is_open: bool,
-    /// The TCP port on every manager.
-    pub number: u16,
-    /// The name for browsers. It gets a certificate like the host of a route, and no route may have it.
-    pub name: Option<Host>,
-    /// Signs the certificates that the managers show to Shoal's and Docker's clients, and nothing else. It is not the
-    /// authority of the nodes, so a rotation of that leaves all logins as they are.
-    pub root: RootCa,
-}
-
-impl AccessPort {
-    /// A copy for users.
-    #[must_use]
-    pub fn without_key(mut self) -> Self {
-        self.root.key_der.0.clear();
-        self
-    }
-}
 
 /// What a client needs in order to reach the port. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

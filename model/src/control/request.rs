@@ -530,6 +530,9 @@ requests! {
     PlanReplacement(NodeId) -> Replacement;
     /// For which platforms each of these images is built, and where, if the calling node leads the builds.
     PlanBuilds(Vec<WantedBuild>) -> Vec<BuildPlan>;
+    ChangeAudit(crate::audit::AuditChange) -> ();
+    /// The daemon of a manager says that it has audit records, and what trouble it has with them.
+    ReportAudit(Option<crate::audit::AuditTrouble>) -> ();
     /// All identities, without the digests of their credentials.
     ListIdentities -> Vec<IdentityView>;
     CreateIdentity {

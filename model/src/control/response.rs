@@ -170,6 +170,7 @@ impl Response for Cluster {
     fn into_frames(mut self) -> Vec<ControlResponse> {
         self.root_ca.key_der.0.clear();
         self.access_port = self.access_port.map(crate::access::port::AccessPort::without_key);
+        self.audit = crate::audit::AuditSettings::default();
         if let Some(RootRotation::Announcing(other) | RootRotation::Retiring(other)) =
             &mut self.root_rotation
         {

@@ -5,6 +5,7 @@ use http::{HeaderValue, StatusCode};
 use shoal_model::CredentialId;
 use shoal_model::TaskId;
 use shoal_model::access::{Access, Actor, Authenticated, Role};
+use shoal_model::reach::Purpose;
 use shoal_model::rpc::RpcError;
 use shoal_model::stack_images::BuildScope;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
@@ -112,6 +113,8 @@ pub(crate) struct Caller {
     pub(crate) address: Option<SocketAddr>,
     /// Set for a manager's tunnel.
     pub(crate) confinement: Option<Confinement>,
+    /// Narrows the confinement to what the manager has recorded.
+    pub(crate) purpose: Option<Purpose>,
     /// What the caller has given up for the present request.
     pub(crate) limit: Option<Limit>,
 }
@@ -143,6 +146,7 @@ impl Caller {
             credential: None,
             address: None,
             confinement: None,
+            purpose: None,
             limit: None,
         }
     }

@@ -325,6 +325,7 @@ async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
     let uri = request.uri().clone();
     if let Some(confinement) = api.caller.confinement.clone() {
         let method = request.method().clone();
+        tunnel::require_purpose(api.caller.purpose, &method, uri.path())?;
         tunnel::confine(api.engine()?, confinement, &method, uri.path()).await?;
     }
     if CLUSTER_PATHS.contains(&uri.path().split('/').nth(1).unwrap_or_default()) {

@@ -76,6 +76,7 @@ pub use images::new_tag;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use limits::{Limit, has_cgroup_v2};
 pub use logging::driver::LOG_DRIVERS;
+pub use logging::syslog::{SyslogMessage, SyslogServer};
 pub use network::{Attacher, Network, NetworkCreate, NetworkInfo, Pool, PoolUsage};
 pub use options::EngineOptions;
 pub use policy::Policy;

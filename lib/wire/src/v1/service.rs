@@ -42,7 +42,13 @@ pub const TUNNEL: Endpoint<(), TunnelQuery> = Endpoint::new(
     "Turns the connection into a tunnel to a task's port, or to its execs and files. A one-off task can be attached to and started there.",
 )
 .status(101)
-.headers(&[("Upgrade", "Must be `tcp`.")]);
+.headers(&[
+    ("Upgrade", "Must be `tcp`."),
+    (
+        "Shoal-Purpose",
+        "`exec`, `attach`, `copy-in` or `copy-out`. The tunnel serves nothing else. The default is all for root, and `exec` for a user.",
+    ),
+]);
 
 /// The reasons for a service's current state.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -1,7 +1,8 @@
-//! Receivers of alerts, and silences. No refusal repeats a URL.
+//! Receivers of alerts and of audit records, and silences. No refusal repeats a URL.
 
 use super::{Invalid, ensure};
 use shoal_model::alert::{Form, ReceiverSpec, SilenceSpec};
+use shoal_model::audit::{AuditReceiver, Destination};
 use shoal_model::condition::NAME_CHARS_MAX;
 use std::time::Duration;
 
@@ -13,16 +14,21 @@ const SILENCE_SECONDS_MAX: u64 = 366 * 24 * 3_600;
 pub(crate) fn receiver(spec: &ReceiverSpec) -> Result<(), Invalid> {
     word("Name", &spec.name)?;
     spec.cluster.iter().try_for_each(|name| word("Cluster", name))?;
-    let url = &spec.url.0;
-    ensure(url.len() <= URL_BYTES_MAX && shoal_http::parse_url(url).is_ok(), "URL", || {
-        format!("expected a URL with https:// or http://, of at most {URL_BYTES_MAX} bytes")
-    })?;
+    http_url(&spec.url.0)?;
     let (field, least) =
         if spec.form == Form::Heartbeat { ("IntervalSeconds", 1) } else { ("WaitSeconds", 0) };
     let seconds = spec.period.as_secs();
     ensure((least..=PERIOD_SECONDS_MAX).contains(&seconds), field, || {
         format!("{seconds} s is out of range: use {least} s to an hour")
     })
+}
+
+pub(crate) fn audit_receiver(receiver: &AuditReceiver) -> Result<(), Invalid> {
+    word("Name", &receiver.name)?;
+    match &receiver.destination {
+        Destination::Http { url, .. } => http_url(&url.0),
+        Destination::Syslog { address } => line("URL", address),
+    }
 }
 
 pub(crate) fn silence(spec: &SilenceSpec, duration: Duration) -> Result<(), Invalid> {
@@ -35,6 +41,12 @@ pub(crate) fn silence(spec: &SilenceSpec, duration: Duration) -> Result<(), Inva
         ensure(!subject.is_empty(), "Subject", || "it is empty: give a name".to_owned())?;
     }
     line("Comment", &spec.comment)
+}
+
+fn http_url(url: &str) -> Result<(), Invalid> {
+    ensure(url.len() <= URL_BYTES_MAX && shoal_http::parse_url(url).is_ok(), "URL", || {
+        format!("expected a URL with https:// or http://, of at most {URL_BYTES_MAX} bytes")
+    })
 }
 
 /// These end up in headers, and in chats outside of a block of code.

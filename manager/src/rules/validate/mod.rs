@@ -19,7 +19,7 @@ mod tests;
 mod traefik;
 mod volume;
 
-pub(crate) use alert::{receiver, silence};
+pub(crate) use alert::{audit_receiver, receiver, silence};
 pub use cluster::cluster;
 pub(crate) use container::container;
 pub use names::{image_reference, network_name, service_name, volume_name};

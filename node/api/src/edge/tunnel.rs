@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 use shoal_engine::EngineHandle;
 use shoal_model::error::printable;
-use shoal_model::reach::{ReachRequest, Target};
+use shoal_model::reach::{Purpose, ReachRequest, Target};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ContainerId, TaskId};
 use shoal_transport::tunnel::relay;
@@ -84,17 +84,25 @@ impl TaskTunnels {
 
     async fn open(
         &self,
-        ReachRequest { task_id, target, author }: ReachRequest,
+        ReachRequest { task_id, target, author, purpose }: ReachRequest,
     ) -> Result<FarEnd, RpcError> {
         let author = printable(&author, AUTHOR_CHARS_MAX);
         let (container_id, port) = match target {
-            Target::Api => return self.open_api(&author, Confinement::Task(task_id)).await,
-            Target::UnprivilegedApi => {
-                return self.open_api(&author, Confinement::UnprivilegedTask(task_id)).await;
+            Target::Api => {
+                return self.open_api((&author, purpose), Confinement::Task(task_id)).await;
             }
-            Target::Builder => return self.open_api(&author, Confinement::Builds(None)).await,
+            Target::UnprivilegedApi => {
+                return self
+                    .open_api((&author, purpose), Confinement::UnprivilegedTask(task_id))
+                    .await;
+            }
+            Target::Builder => {
+                return self.open_api((&author, purpose), Confinement::Builds(None)).await;
+            }
             Target::StackBuilder(scope) => {
-                return self.open_api(&author, Confinement::Builds(Some(Arc::new(scope)))).await;
+                return self
+                    .open_api((&author, purpose), Confinement::Builds(Some(Arc::new(scope))))
+                    .await;
             }
             Target::Port { container_id, port } => (container_id, port),
         };
@@ -114,11 +122,18 @@ impl TaskTunnels {
         }
     }
 
-    async fn open_api(&self, author: &str, confinement: Confinement) -> Result<FarEnd, RpcError> {
+    async fn open_api(
+        &self,
+        (author, purpose): (&str, Option<Purpose>),
+        confinement: Confinement,
+    ) -> Result<FarEnd, RpcError> {
         let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));
         let (ours, theirs) = pair.map_err(refusal)?;
-        let caller =
-            Caller { confinement: Some(confinement), ..Caller::new(author, Permission::Write) };
+        let caller = Caller {
+            confinement: Some(confinement),
+            purpose,
+            ..Caller::new(author, Permission::Write)
+        };
         self.clients.send((caller, theirs)).await.map_err(|_| refusal("its daemon is stopping"))?;
         Ok(FarEnd::Api(ours))
     }
@@ -148,6 +163,30 @@ impl TunnelClients {
             }
         }
     }
+}
+
+/// Refuses a request that does not serve the purpose of its tunnel, so that the manager's audit record is true.
+pub(crate) fn require_purpose(
+    purpose: Option<Purpose>,
+    method: &Method,
+    path: &str,
+) -> ApiResult<()> {
+    let Some(purpose) = purpose else { return Ok(()) };
+    let is_served = match path.split('/').collect::<Vec<_>>()[..] {
+        ["", "containers", _, "archive"] => match purpose {
+            Purpose::CopyIn => method != Method::GET,
+            Purpose::CopyOut => method != Method::PUT,
+            Purpose::Exec | Purpose::Attach => false,
+        },
+        ["", "containers", _, "exec"] | ["", "exec", ..] => purpose == Purpose::Exec,
+        _ => purpose == Purpose::Attach,
+    };
+    if is_served {
+        return Ok(());
+    }
+    let (purpose, header) = (purpose.as_str(), Purpose::HEADER);
+    let text = format!("this tunnel serves only `{purpose}`: name another purpose in `{header}`");
+    Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
 /// Refuses a path outside of the confinement. The path has no version prefix.

@@ -56,7 +56,8 @@ async fn tunnel(
     let (task, container_id) = find(&api, &name).await?;
     let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
-    let question = ReachTask(ReachRequest { task_id: task.id, target, author: api.author() });
+    let question =
+        ReachTask(ReachRequest { task_id: task.id, target, author: api.author(), purpose: None });
     let halves = open(&api, node.id, question).await.map_err(|err| {
         let place = format!("`{}` on node `{}`", task.name(), node.display_name());
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
@@ -89,6 +90,7 @@ async fn builder_tunnel(
         task_id: TaskId::from_bits(0),
         target: Target::Builder,
         author: api.author(),
+        purpose: None,
     };
     let halves = open(&api, node.id, ReachTask(request)).await.map_err(|err| {
         ApiError::unavailable(format!("cannot reach the builder of node `{name}`: {err}"))

@@ -3,6 +3,7 @@
 use super::subject::{Subject, short};
 use flate2::Compression;
 use serde::Serialize;
+use shoal_model::Timestamp;
 use shoal_runtime::logs::{LogEntry, StreamKind};
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -154,11 +155,23 @@ fn syslog(
         SyslogStyle::Local => format!("<{priority}>{stamp} {tag}[{pid}]: {text}\n"),
         SyslogStyle::Rfc3164 => format!("<{priority}>{stamp} {host} {tag}[{pid}]: {text}\n"),
         SyslogStyle::Rfc5424 { micros, counted } => {
-            let stamp = time.format(if micros { "%FT%T%.6fZ" } else { "%FT%TZ" });
-            let line = format!("<{priority}>1 {stamp} {host} {tag} {pid} {tag} - {text}\n");
-            if counted { format!("{} {line}", line.len()) } else { line }
+            rfc5424(priority, (time, micros), (host, &tag), text, counted)
         }
     }
+}
+
+/// A message of RFC 5424. `counted`: with the length in front (RFC 5425).
+pub(super) fn rfc5424(
+    priority: usize,
+    (time, micros): (Timestamp, bool),
+    (host, tag): (&str, &str),
+    text: &str,
+    counted: bool,
+) -> String {
+    let pid = std::process::id();
+    let stamp = time.format(if micros { "%FT%T%.6fZ" } else { "%FT%TZ" });
+    let line = format!("<{priority}>1 {stamp} {host} {tag} {pid} {tag} - {text}\n");
+    if counted { format!("{} {line}", line.len()) } else { line }
 }
 
 /// A message in the Graylog Extended Log Format.

@@ -9,4 +9,5 @@ mod link;
 mod options;
 pub(crate) mod queue;
 pub(crate) mod subject;
+pub(crate) mod syslog;
 mod tag;

@@ -1,0 +1,227 @@
+//! The audit log: who has done what. See docs/reference/audit.md.
+
+use super::endpoint::{Endpoint, Lines, Method};
+use super::event::SilentNode;
+use crate::define::{objects, words};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub const AUDIT: Endpoint<Lines<AuditLine>, AuditQuery> = Endpoint::new(
+    Method::Get,
+    "/audit",
+    "Lists the audit records of all managers, oldest first, and can follow new ones. It needs no quorum.",
+);
+
+pub const AUDIT_STATUS: Endpoint<AuditStatus> = Endpoint::new(
+    Method::Get,
+    "/audit/status",
+    "Says whether the managers record, what each of them keeps, and how far it has sent that.",
+);
+
+pub const START_AUDIT: Endpoint =
+    Endpoint::new(Method::Post, "/audit/start", "Makes the managers record, also without users.");
+
+pub const STOP_AUDIT: Endpoint = Endpoint::new(
+    Method::Post,
+    "/audit/stop",
+    "Makes the managers record nothing but changes of the audit log and of who may log in.",
+);
+
+pub const ADD_AUDIT_RECEIVER: Endpoint<AddedAuditReceiver, (), NewAuditReceiver> = Endpoint::new(
+    Method::Post,
+    "/audit/receivers",
+    "Makes every manager send its audit records to a server. No other answer has the signing key.",
+)
+.status(201);
+
+pub const REMOVE_AUDIT_RECEIVER: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/audit/receivers/{name}",
+    "Stops sending audit records to a server.",
+);
+
+/// The largest [`AuditQuery::tail`].
+pub const TAIL_RECORDS_MAX: usize = 10_000;
+
+/// The parameters of [`AUDIT`]. A time is in RFC 3339, in seconds since 1970, or a span before now such as `24h`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AuditQuery {
+    /// Leave out records before this time.
+    pub since: Option<String>,
+    /// Leave out records after this time. It also ends `follow`.
+    pub until: Option<String>,
+    /// Of the past records, only the newest so many, at most 10000. The default is all.
+    pub tail: Option<usize>,
+    /// Go on with new records.
+    #[serde(default)]
+    pub follow: bool,
+    /// Only records of the user or token with this name, or with this subject at a provider.
+    pub user: Option<String>,
+    /// Only records about this stack and its objects.
+    pub stack: Option<String>,
+    /// Only records about the object with this name. That of a service also stands for its tasks.
+    pub object: Option<String>,
+    /// Only records whose action contains this text.
+    pub action: Option<String>,
+    pub kind: Option<AuditKind>,
+    pub outcome: Option<AuditOutcome>,
+}
+
+/// One line of [`AUDIT`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "Type", content = "Value", rename_all = "snake_case")]
+pub enum AuditLine {
+    Record(Box<AuditRecord>),
+    /// The records of this manager are missing. With `follow` it is asked again.
+    Silent(SilentNode),
+    /// All past records have been sent. Without `follow` this is the last line.
+    Synced,
+}
+
+// Managers store these words, and send each other their positions: append only.
+words! {
+    /// What sort of action a record is about. A `read` is recorded only if it is refused, and `log` is about the audit
+    /// log itself.
+    pub enum AuditKind {
+        Write = "write",
+        Read = "read",
+        Login = "login",
+        Terminal = "terminal",
+        Copy = "copy",
+        Tunnel = "tunnel",
+        Secret = "secret",
+        Log = "log",
+    }
+
+    /// How an action has ended. After `begun`, a second record tells. With `unknown` it may have taken effect.
+    pub enum AuditOutcome {
+        Unknown = "unknown",
+        Begun = "begun",
+        Ok = "ok",
+        Failed = "failed",
+        Refused = "refused",
+    }
+
+    /// The way by which a request has reached its manager: a unix socket, also through ssh; the port for people; or a
+    /// listener of the daemon's own `--host` on TCP.
+    pub enum AuditVia {
+        Socket = "socket",
+        Port = "port",
+        Tcp = "tcp",
+    }
+
+    /// A journal of a manager. Each has its own room on the disk.
+    pub enum AuditJournal {
+        Actions = "actions",
+        Excess = "excess",
+        Refusals = "refusals",
+        Strangers = "strangers",
+    }
+}
+
+objects! {
+    /// Something that somebody has done or tried. It never holds a body, a command, an error's text or a token.
+    pub struct AuditRecord {
+        /// Unique in the cluster, and the same each time that the record is sent.
+        #[serde(rename = "ID")]
+        id: String,
+        /// By the clock of the manager.
+        time: String,
+        /// The name of the manager that took the request.
+        manager: String,
+        kind: AuditKind,
+        /// In plain words, such as `update service`.
+        action: String,
+        outcome: AuditOutcome,
+    }
+    omitempty {
+        /// The user or token; on a socket, the unix user. Absent for a stranger.
+        user: Option<String>,
+        /// Who the user is at the provider of the login.
+        subject: Option<String>,
+        /// The id of the certificate, token or session.
+        credential: Option<String>,
+        /// The user's role in the object's stack, or else the highest one.
+        role: Option<String>,
+        via: Option<AuditVia>,
+        /// The client's IP address.
+        address: Option<String>,
+        /// The object's name. If it was not found, the name that the request gave.
+        object: Option<String>,
+        stack: Option<String>,
+        /// Why the outcome is not `ok`: the code of the error, or a few fixed words.
+        reason: Option<String>,
+        /// Set in a summary: the number of records that it stands for. Its other fields are those of the last one.
+        count: Option<u64>,
+        /// The id of the record that told of the beginning.
+        #[serde(rename = "BegunID")]
+        begun_id: Option<String>,
+    }
+
+    /// The state of the audit log.
+    pub struct AuditStatus {
+        recording: bool,
+        /// Whether an admin has chosen that.
+        chosen: bool,
+        receivers: Vec<AuditReceiver>,
+        /// The managers, and the former managers that still have records.
+        managers: Vec<AuditManager>,
+        silent: Vec<SilentNode>,
+    }
+
+    /// A server that gets the audit records.
+    pub struct AuditReceiver {
+        name: String,
+        /// Its address; of a URL only the scheme, the host and the port.
+        server: String,
+    }
+
+    /// The audit log on one manager.
+    pub struct AuditManager {
+        name: String,
+        journals: Vec<AuditJournalUsage>,
+        /// The records that its disk has not taken since its daemon started.
+        lost: u64,
+        /// Why the last write has failed.
+        problem: Option<String>,
+        deliveries: Vec<AuditDelivery>,
+    }
+
+    /// How full a journal is.
+    pub struct AuditJournalUsage {
+        journal: AuditJournal,
+        bytes: u64,
+        bytes_max: u64,
+        /// The time of its oldest record.
+        oldest: Option<String>,
+    }
+
+    /// How far one manager has come with one receiver.
+    pub struct AuditDelivery {
+        receiver: String,
+        /// The receiver has all records up to this time.
+        sent_until: Option<String>,
+        /// Whether newer records wait.
+        behind: bool,
+        failing_since: Option<String>,
+        /// Why the last attempt has failed.
+        problem: Option<String>,
+    }
+
+    /// A receiver of audit records to add.
+    pub struct NewAuditReceiver {
+        /// `https://` or `http://` for HTTP. For syslog, `tcp+tls://`, `tcp://`, `udp://` or `unix://`.
+        #[serde(rename = "URL")]
+        url: String,
+        /// The default is `http` or `syslog`.
+        name: Option<String>,
+    }
+
+    /// A receiver of audit records that was added.
+    pub struct AddedAuditReceiver {
+        name: String,
+        /// For HTTP, the key that signs the requests, in the form of Standard Webhooks: `whsec_` and Base64.
+        key: Option<String>,
+    }
+}

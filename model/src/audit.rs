@@ -1,0 +1,55 @@
+//! The settings of the audit log. The records themselves are in files on each manager, and never in the store.
+//! See `docs/reference/audit.md`.
+
+use crate::id::ReceiverId;
+use crate::redacted::Redacted;
+use crate::{NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What the cluster stores about its audit log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditSettings {
+    /// An admin's choice. Without one, managers record while the cluster has a user, an open port or a receiver.
+    pub recording: Option<bool>,
+    pub receivers: Vec<AuditReceiver>,
+    /// The nodes that have records, each with its trouble. A demoted manager stays here for as long as it is a node.
+    pub keepers: BTreeMap<NodeId, Option<AuditTrouble>>,
+}
+
+/// A server to which every manager sends its records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditReceiver {
+    pub id: ReceiverId,
+    pub name: String,
+    pub destination: Destination,
+}
+
+/// Where records go, and in which protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Destination {
+    /// Requests that are signed with `key`, as those of alerts are.
+    Http { url: Redacted<String>, key: Redacted<Vec<u8>> },
+    /// An address in the form of the log driver's option `syslog-address`.
+    Syslog { address: String },
+}
+
+/// What keeps a manager from recording or sending. It has no text of any error, so that everybody may see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditTrouble {
+    pub since: Timestamp,
+    /// Its disk takes no records.
+    pub is_disk_failing: bool,
+    /// The receivers that take none.
+    pub receivers: Vec<ReceiverId>,
+}
+
+/// An admin's change of the [`AuditSettings`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AuditChange {
+    Record(bool),
+    /// The caller chooses the receiver's id, so that a repeated request adds only one.
+    AddReceiver(AuditReceiver),
+    /// Removes the receiver with this name.
+    RemoveReceiver(String),
+}
