@@ -141,7 +141,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::MissingPaths => vec![frames!(vec!["/etc/shadow"])],
         Method::RequestHistory => {
-            vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32))]
+            vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32, None::<()>))]
         }
         Method::CheckAccessPort => vec![frames!(None::<u16>)],
         Method::CheckProxy => vec![frames!(())],

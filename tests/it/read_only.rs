@@ -160,7 +160,8 @@ fn root_a_read_only_dashboard_learns_nothing_about_a_secrets_data_on_any_route()
 /// Each route of HTTP, with its permission.
 fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = PERMISSIONS.lines().filter_map(|line| line.strip_prefix("| `"));
-    let rows = rows.map(|row| row.trim_end_matches(" |").split_once("` | ").unwrap());
+    let rows = rows.map(|row| row.split_once("` | ").unwrap());
+    let rows = rows.map(|(route, rest)| (route, rest.split(" |").next().unwrap()));
     rows.filter(|(route, _)| route.contains(" /"))
 }
 

@@ -16,14 +16,15 @@ use shoal_model::{Node, Service, ServiceMode, Task, TaskState, Timestamp, Volume
 /// The attributes whose old and new values an update event reports, where the object has them.
 type Facts = Vec<(&'static str, Option<String>)>;
 
-/// The event of a change, if it has one.
+/// The event of a change, if it has one. It names the recorded stack of its object, which decides who sees it.
 pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     let before = change.before.as_ref();
     let exists = change.after.is_some();
-    let (event, stack) = match change.newest()? {
+    let newest = change.newest()?;
+    let (event, stack) = match newest {
         Entity::Task(task) if exists => {
             let event = of_task(before.and_then(Entity::as_task).map(|old| &**old), task, time)?;
-            (event, task.spec.container.labels.get(STACK_LABEL))
+            (event, task.stack())
         }
         Entity::Stack(stack) => {
             let old = if let Some(Entity::Stack(old)) = before { Some(&**old) } else { None };
@@ -31,18 +32,15 @@ pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
         }
         Entity::Volume(volume) => {
             let old = if let Some(Entity::Volume(old)) = before { Some(&**old) } else { None };
-            (of_volume(old, volume, exists, time)?, volume.labels.get(STACK_LABEL))
+            (of_volume(old, volume, exists, time)?, volume.stack())
         }
         Entity::Condition(condition) if before.is_none() || !exists => {
-            (of_condition(condition, exists, time), condition.stack.as_ref())
+            (of_condition(condition, exists, time), condition.stack.as_deref())
         }
-        Entity::Service(service) => {
-            (of_dockers_object(change, time)?, service.spec.labels.get(STACK_LABEL))
-        }
-        _ => (of_dockers_object(change, time)?, None),
+        _ => (of_dockers_object(change, time)?, newest.stack()),
     };
     let mut event = event.by(change.author.as_ref().map(|author| author.to_string().into()));
-    event.attributes.extend(stack.map(|name| (STACK_LABEL.to_owned(), name.clone())));
+    event.attributes.extend(stack.map(|name| (STACK_LABEL.to_owned(), name.to_owned())));
     Some(event)
 }
 

@@ -180,6 +180,16 @@ impl Caller {
         }
     }
 
+    /// Refuses a caller who has less than `role` in `stack`.
+    pub(crate) fn require_role(&self, role: Role, stack: Option<&str>) -> ApiResult<()> {
+        Ok(self.access.require(role, stack).map_err(RpcError::from)?)
+    }
+
+    /// Whether the caller may see the environments and command lines of `stack`, and the texts that may quote them.
+    pub(crate) fn sees_environment(&self, stack: Option<&str>) -> bool {
+        self.access.role_in(stack) >= Some(Role::Deployer)
+    }
+
     /// Refuses a caller who is not an admin.
     pub(crate) fn require_admin(&self) -> ApiResult<()> {
         self.require_audience(Audience::Role(Role::Admin))

@@ -20,6 +20,7 @@ use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
 use shoal_model::{Cluster, NodeId, SecretId, ServiceId, Task, Volume};
 use shoal_wire::v1::ErrorCode;
+use std::collections::BTreeSet;
 
 /// Refuses, in Docker's words, requests that only a manager can answer.
 pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
@@ -160,6 +161,14 @@ pub(crate) async fn nodes(api: &Api) -> ApiResult<Vec<NodeView>> {
 /// All services.
 pub(crate) async fn services(api: &Api) -> ApiResult<Vec<ServiceView>> {
     ask(api, ListServices).await
+}
+
+/// The names of the services that the caller sees. `None` if it sees all, and then the leader is not asked.
+pub(crate) async fn visible_service_names(api: &Api) -> ApiResult<Option<BTreeSet<String>>> {
+    if api.caller.access.sees(None) {
+        return Ok(None);
+    }
+    Ok(Some(services(api).await?.iter().map(|view| view.service.spec.name.clone()).collect()))
 }
 
 /// Tasks of a service, of a node, or all. One-off tasks are left out.

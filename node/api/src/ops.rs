@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
+use shoal_model::access::Access;
 use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent, WatchRequest};
 use shoal_model::images::{Needs, SecondCopy};
@@ -218,8 +219,9 @@ pub trait StatusOps: Send + Sync + 'static {
     /// The configuration in force.
     fn settings(&self) -> std::sync::Arc<crate::settings::DaemonSettings>;
 
-    /// What is wrong: in the cluster if this node runs a manager, and else on this machine.
-    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError>;
+    /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It counts only the
+    /// services that `access` sees, but has all conditions.
+    async fn status(&self, access: &Access) -> Result<shoal_wire::v1::status::Status, RpcError>;
 
     /// Ends once [`Self::status`] may have other conditions or another leader than at this call.
     fn status_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {

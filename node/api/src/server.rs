@@ -5,6 +5,7 @@ use crate::connections::{self, Connection, Connections, IDLE_MAX};
 use crate::edge::listener::{Client, Listener};
 use crate::edge::table::Table;
 use crate::edge::tunnel::{self, TunnelClients};
+use crate::edge::turns::Turns;
 use crate::error::{ApiResult, with_v1_body};
 use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
@@ -34,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -46,9 +47,6 @@ const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
 const CONNECTIONS_MAX: u64 = 4096;
 /// The most connections to the read-only socket. The limit is separate, so that its clients can't lock others out.
 const READER_CONNECTIONS_MAX: usize = 256;
-/// The most requests of readers that are worked on at a time. One request may copy every task of the cluster, walk the
-/// files of every container, or call every node. A response that streams gives up its turn once its headers are ready.
-const READER_TURNS: usize = 8;
 /// How long a stopping server waits for a connection that has no request in progress.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// How long a stopping server waits for requests in progress. A `stop` with the default grace fits.
@@ -129,7 +127,7 @@ impl ApiServer {
                 status: options.status,
                 version: options.version.into(),
                 git_commit: options.git_commit.into(),
-                reader_turns: Arc::new(Semaphore::new(READER_TURNS)),
+                turns: Arc::new(Turns::new()),
                 stopping: CancellationToken::new(),
             },
         }
@@ -348,11 +346,11 @@ fn with_daemon_headers(mut response: Response) -> Response {
 }
 
 /// Parsing and filtering take as long as the request says. A large one therefore leaves the runtime's threads, which also
-/// send the node's heartbeats. So does a reader's request, after it has waited for its turn.
+/// send the node's heartbeats. So does a request that has had to wait for its turn.
 async fn route(table: Table, api: Api, request: Request) -> Response {
-    if api.caller.is_reader() && needs_turn(request.uri().path()) {
-        // Acquiring fails only if the semaphore is closed, and nothing closes it.
-        let _turn = Arc::clone(&api.reader_turns).acquire_owned().await;
+    let uri = request.uri().clone();
+    let turn = api.turns.take(&api.caller, uri.path()).await;
+    if turn.is_some() {
         return shoal_spawn::poll_blocking(table.answer(api, request)).await;
     }
     let kind = request.headers().get(http::header::CONTENT_TYPE);
@@ -364,21 +362,4 @@ async fn route(table: Table, api: Api, request: Request) -> Response {
         || (is_json && length.is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX));
     let answering = table.answer(api, request);
     if is_large { shoal_spawn::poll_blocking(answering).await } else { answering.await }
-}
-
-/// A ping costs nothing. Statistics mostly wait for their second sample, and a monitor asks for all of them at once.
-fn needs_turn(path: &str) -> bool {
-    let is_stats = path.starts_with("/containers/") && path.ends_with("/stats");
-    path != "/_ping" && !is_stats
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_pings_and_statistics_skip_the_queue_of_readers() {
-        assert!(!needs_turn("/_ping") && !needs_turn("/containers/web/stats"));
-        assert!(["/tasks", "/tasks/stats", "/containers/json"].into_iter().all(needs_turn));
-    }
 }

@@ -1,12 +1,12 @@
 //! State shared by the server and all handlers.
 
 use crate::caller::Caller;
+use crate::edge::turns::Turns;
 use crate::error::ApiResult;
 use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// State shared by all handlers.
@@ -24,8 +24,7 @@ pub(crate) struct Api {
     pub(crate) status: Arc<dyn StatusOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,
-    /// Bounds the requests of readers that are worked on at a time.
-    pub(crate) reader_turns: Arc<Semaphore>,
+    pub(crate) turns: Arc<Turns>,
     /// Ends streams that would otherwise outlive the server.
     pub(crate) stopping: CancellationToken,
 }

@@ -200,8 +200,11 @@ impl StatusOps for Daemon {
         self.settings.borrow().clone()
     }
 
-    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError> {
-        self.status.status().await
+    async fn status(
+        &self,
+        access: &shoal_model::access::Access,
+    ) -> Result<shoal_wire::v1::status::Status, RpcError> {
+        self.status.status(access).await
     }
 
     fn status_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {

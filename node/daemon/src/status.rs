@@ -9,6 +9,7 @@ use shoal_engine::info::HealthStatus;
 use shoal_engine::{ContainerInfo, ContainerStatus, EngineHandle, ListFilter, Owner};
 use shoal_manager::ManagerHandle;
 use shoal_manager::conditions::replicas;
+use shoal_model::access::Access;
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -70,7 +71,7 @@ impl Reporter {
         }
     }
 
-    pub(crate) async fn status(&self) -> Result<Status, RpcError> {
+    pub(crate) async fn status(&self, access: &Access) -> Result<Status, RpcError> {
         if let Ok((manager, node_id)) = self.lifecycle.state().require_manager() {
             let deadline = Instant::now() + VERDICT_WAIT_MAX;
             while manager.leader().is_none()
@@ -79,7 +80,7 @@ impl Reporter {
             {
                 sleep(VERDICT_PERIOD).await;
             }
-            return Ok(of_cluster(&manager, node_id));
+            return Ok(of_cluster(&manager, node_id, access));
         }
         let (conditions, containers) = self.local().await?;
         let is_alone = self.lifecycle.local().state == LocalState::Inactive;
@@ -200,12 +201,12 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
     found.into_iter().flatten()
 }
 
-fn of_cluster(manager: &ManagerHandle, node_id: NodeId) -> Status {
+fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Status {
     let state = manager.store().view();
     let leader = manager.leader();
     let stored = state.conditions().map(|condition| Condition::clone(condition));
-    let services: Vec<_> =
-        state.services().filter_map(|service| replicas(&state, service)).collect();
+    let seen = state.services().filter(|service| access.sees(service.stack()));
+    let services: Vec<_> = seen.filter_map(|service| replicas(&state, service)).collect();
     let managers = state.nodes().filter(|it| it.manager.is_some());
     Status {
         scope: Scope::Cluster,

@@ -37,6 +37,8 @@ async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> R
                 code: ErrorCode::NotAManager | ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
                 ..
             }) if kind.is_none() => {}
+            // Only admins see the objects of a machine.
+            Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) if kind.is_none() => {}
             // Not every name can be that of an image.
             Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. })
                 if kind.is_none() && tried == "image" => {}

@@ -1,7 +1,8 @@
 //! Where requests enter: who is calling, which permission a route needs, and what a reader may see.
 //!
 //! A listener yields a connection with its [`crate::caller::Caller`]. The route table checks the caller's permission before a
-//! handler sees the request. Handlers make no decisions about access.
+//! handler sees the request. The leader decides about the objects of the cluster. A handler that asks a node or
+//! the engine itself keeps the answer to the stacks that the caller sees.
 
 pub(crate) mod listener;
 pub(crate) mod openapi;
@@ -9,4 +10,5 @@ mod peer;
 pub(crate) mod redact;
 pub(crate) mod table;
 pub(crate) mod tunnel;
+pub(crate) mod turns;
 pub(crate) mod v1;

@@ -26,13 +26,13 @@ const ONE_PROVIDER: &str = "DNS: give one provider: `--dns-cloudflare` or `--dns
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::LIST, Read.admin(), list),
+        v1(&wire::LIST, Read.viewer(), list),
         v1(&wire::RENEW, Write.admin(), renew),
         v1(&wire::ROTATE, Write.admin(), rotate),
         // The URL of a hook or a directory may be all that protects it.
         v1(&wire::SETTINGS, ReadSensitive.admin(), settings).secret(),
         v1(&wire::SET_SETTINGS, Write.admin(), set_settings),
-        v1(&wire::LOCAL_ROOT, Read.admin(), local_root),
+        v1(&wire::LOCAL_ROOT, Read.viewer(), local_root),
     ]
 }
 

@@ -29,20 +29,20 @@ const ID_PREFIX_CHARS_MIN: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::LIST, Read.admin(), list),
-        v1(&wire::INSPECT, Read.admin(), inspect),
-        v1(&wire::REMOVE, Write.admin(), remove),
-        v1(&wire::SET_POLICY, Write.admin(), set_policy),
-        v1(&REVIEW_POLICY, Write.admin(), review_policy),
+        v1(&wire::LIST, Read.viewer(), list),
+        v1(&wire::INSPECT, Read.viewer(), inspect),
+        v1(&wire::REMOVE, Write.deployer(), remove),
+        v1(&wire::SET_POLICY, Write.deployer(), set_policy),
+        v1(&REVIEW_POLICY, Write.deployer(), review_policy),
         v1(&HELD_VOLUMES, Read.admin(), held),
-        v1(&wire::START, Write.admin(), start),
-        v1(&wire::CANCEL, Write.admin(), cancel),
+        v1(&wire::START, Write.deployer(), start),
+        v1(&wire::CANCEL, Write.deployer(), cancel),
         v1(&wire::ADOPT, Write.admin(), adopt),
-        v1(&wire::SET_ASIDE, Read.admin(), set_aside),
+        v1(&wire::SET_ASIDE, Read.viewer(), set_aside),
         v1(&wire::DECLARE_OFF, Write.admin(), declare_off),
-        v1(&wire::ACKNOWLEDGE, Write.admin(), acknowledge),
-        v1(&wire::BACK_UP, Write.admin(), back_up),
-        v1(&wire::CHECK, Write.admin(), check),
+        v1(&wire::ACKNOWLEDGE, Write.deployer(), acknowledge),
+        v1(&wire::BACK_UP, Write.deployer(), back_up),
+        v1(&wire::CHECK, Write.deployer(), check),
     ]
 }
 
@@ -141,7 +141,11 @@ async fn adopt(api: Api, call: V1<(), wire::Adoption>) -> ApiResult<()> {
 }
 
 async fn set_aside(api: Api, _: V1) -> ApiResult<Vec<wire::SetAsideData>> {
-    Ok(volume::write_set_aside(&cluster::volumes(&api).await?, &cluster::nodes(&api).await?))
+    let mut all =
+        volume::write_set_aside(&cluster::volumes(&api).await?, &cluster::nodes(&api).await?);
+    // Data that belongs to no known volume belongs to no stack.
+    all.retain(|data| data.volume.is_some() || api.caller.access.sees(None));
+    Ok(all)
 }
 
 async fn declare_off(api: Api, call: V1) -> ApiResult<()> {
@@ -219,7 +223,11 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
 }
 
 async fn unknown(api: &Api, name: &str) -> ApiError {
-    let message = if api.engine_unchecked().volume_inspect(name).await.is_ok() {
+    let is_local = match api.engine() {
+        Ok(engine) => engine.volume_inspect(name).await.is_ok(),
+        Err(_) => false,
+    };
+    let message = if is_local {
         format!(
             "volume `{name}` is only a local volume of this node: make it the cluster's with \
              `shoal volume adopt {name} --node THIS-NODE`"

@@ -18,6 +18,7 @@ use http::Uri;
 use shoal_engine::EventFilter;
 use shoal_history::events::Query;
 use shoal_model::NodeId;
+use shoal_model::access::Access;
 use shoal_model::event::EVENT_FILTER_KEYS;
 use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 
@@ -25,7 +26,7 @@ use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![get("/events", Read.admin(), own_events), v1_raw(&EVENTS, Read.admin(), cluster_events)]
+    vec![get("/events", Read.viewer(), own_events), v1_raw(&EVENTS, Read.viewer(), cluster_events)]
 }
 
 async fn own_events(State(api): State<Api>, params: Params, headers: http::HeaderMap) -> ApiResult {
@@ -40,7 +41,12 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
         let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::bad_request(text));
     }
-    let events = api.events.listen(filter.clone()).await?;
+    let events = match restriction(&api) {
+        None => api.events.listen(filter.clone()).await?.map_err(ApiError::from).boxed(),
+        Some(access) => {
+            api.events.listen_as(access, filter.clone()).await?.map_err(ApiError::from).boxed()
+        }
+    };
     // A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
     let caller = api.caller.clone();
     let version = params.version;
@@ -50,7 +56,7 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
         future::ready(Ok(line.flatten()))
     });
     let media_type = json_stream_type(&headers, version);
-    Ok(json_records(&api, media_type, lines.map_err(ApiError::from).boxed()))
+    Ok(json_records(&api, media_type, lines.boxed()))
 }
 
 async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
@@ -73,6 +79,7 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
         follow,
         service,
         stack,
+        visible_to: restriction(&api),
         ..Query::default()
     };
     if query.until.is_some() && query.since > query.until {
@@ -82,6 +89,11 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
         redact::event_filters(&mut query.filters);
     }
     Ok(v1_lines(&api, Gathering::start(api.clone(), query)))
+}
+
+/// The caller's rights, unless it sees all events.
+fn restriction(api: &Api) -> Option<Access> {
+    (!api.caller.is_admin()).then(|| Access::clone(&api.caller.access))
 }
 
 /// The id of a node, also of one that was removed. `None` for this daemon outside of a cluster.

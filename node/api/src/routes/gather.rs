@@ -154,7 +154,8 @@ impl Gathering {
 
     /// `None` for a node that has nothing to say to this query.
     fn ask(&self, peer: &Peer, query: Query) -> Option<Answer<Frame>> {
-        let swarm_only = query.node_id.is_some_and(|id| Some(id) != peer.id);
+        let swarm_only =
+            query.visible_to.is_some() || query.node_id.is_some_and(|id| Some(id) != peer.id);
         if swarm_only && !peer.is_manager {
             return None;
         }

@@ -18,7 +18,7 @@ use shoal_wire::v1::route as wire;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::ROUTES, Read.admin(), list),
+        v1(&wire::ROUTES, Read.viewer(), list),
         v1(&wire::PLAN_LABEL_ROUTES, Write.admin(), plan_label_routes),
     ]
 }

@@ -40,6 +40,8 @@ pub(super) struct LineFormat {
     pub(super) tty: bool,
     pub(super) timestamps: bool,
     pub(super) details: bool,
+    /// Whether the details include the line's own attributes. The log option `env` copies variables there.
+    pub(super) own_attributes: bool,
 }
 
 /// The attributes that `--details` shows and that clients use to name the line's task.
@@ -57,7 +59,7 @@ pub(super) fn line_bytes(format: LineFormat, attributes: &str, line: &LogLine) -
     }
     if format.details {
         head.push_str(attributes);
-        if !line.attributes.is_empty() {
+        if format.own_attributes && !line.attributes.is_empty() {
             head.push(',');
             head.push_str(&crate::stream::log_details(&line.attributes));
         }

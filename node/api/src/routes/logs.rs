@@ -21,9 +21,16 @@ use tokio::sync::mpsc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/tasks/{id}/logs", ReadSensitive.admin(), task_logs),
-        get("/services/{id}/logs", ReadSensitive.admin(), service_logs),
+        get("/tasks/{id}/logs", ReadSensitive.viewer(), task_logs),
+        get("/services/{id}/logs", ReadSensitive.viewer(), service_logs),
     ]
+}
+
+/// Whose log is wanted.
+struct Source {
+    subject: Subject,
+    stack: Option<String>,
+    tty: bool,
 }
 
 async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
@@ -34,30 +41,36 @@ async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Param
             "task {name} has no node yet, so it has no log"
         )));
     }
-    let subject = Subject::Task(task.id);
-    let tty = task.spec.container.tty;
-    logs(&api, subject, tty, vec![task], origin, &params).await
+    let stack = task.stack().map(str::to_owned);
+    let source = Source { subject: Subject::Task(task.id), stack, tty: task.spec.container.tty };
+    logs(&api, source, vec![task], origin, &params).await
 }
 
 async fn service_logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let service = cluster::service(&api, &id).await?.service;
     let tasks = cluster::tasks(&api, Some(service.id), None).await?;
     let tty = service.spec.task.container.tty || tasks.iter().any(|task| task.spec.container.tty);
-    logs(&api, Subject::Service(service.id), tty, tasks, None, &params).await
+    let stack = service.stack().map(str::to_owned);
+    logs(&api, Source { subject: Subject::Service(service.id), stack, tty }, tasks, None, &params)
+        .await
 }
 
 /// With `origin`, the only task is the row of a replaced container.
 async fn logs(
     api: &Api,
-    subject: Subject,
-    tty: bool,
+    source: Source,
     tasks: Vec<Task>,
     origin: Option<Origin>,
     params: &Params,
 ) -> ApiResult {
+    let Source { subject, tty, .. } = source;
     let options = super::container_io::log_options(params)?;
-    let format =
-        LineFormat { tty, timestamps: params.flag("timestamps"), details: params.flag("details") };
+    let format = LineFormat {
+        tty,
+        timestamps: params.flag("timestamps"),
+        details: params.flag("details"),
+        own_attributes: api.caller.sees_environment(source.stack.as_deref()),
+    };
     let request = LogsRequest {
         task_ids: Vec::new(),
         follow: options.follow && origin.is_none(),

@@ -19,7 +19,6 @@ use http::Uri;
 use shoal_history::grep::Grep;
 use shoal_history::merge::by_time;
 use shoal_model::control::LogsRequest;
-use shoal_model::netstate::STACK_LABEL;
 use shoal_model::{ServiceId, Task, TaskId, Timestamp};
 use shoal_wire::v1::log::{
     LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
@@ -38,9 +37,9 @@ const WAIT_PER_LINE: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1_raw(&SERVICE_LOGS, ReadSensitive.admin(), service_logs),
-        v1_raw(&STACK_LOGS, ReadSensitive.admin(), stack_logs),
-        v1_raw(&TASK_LOGS, ReadSensitive.admin(), task_logs),
+        v1_raw(&SERVICE_LOGS, ReadSensitive.viewer(), service_logs),
+        v1_raw(&STACK_LOGS, ReadSensitive.viewer(), stack_logs),
+        v1_raw(&TASK_LOGS, ReadSensitive.viewer(), task_logs),
     ]
 }
 
@@ -52,30 +51,42 @@ struct Sources {
     subjects: Vec<(Subject, Vec<Task>)>,
     /// Set if the only task is the row of a replaced container.
     origin: Option<Origin>,
+    /// The stack that they all belong to.
+    stack: Option<String>,
 }
 
 async fn service_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
     let service = cluster::service(&api, &name).await?.service;
-    of_services(&api, [(service.id, service.spec.name.clone())].into(), &uri).await
+    of_services(&api, service.stack(), [(service.id, service.spec.name.clone())].into(), &uri).await
 }
 
 async fn stack_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
     let all = cluster::services(&api).await?.into_iter().map(|view| view.service);
-    let own = all.filter(|service| service.spec.labels.get(STACK_LABEL) == Some(&name));
+    let own = all.filter(|service| service.stack() == Some(name.as_str()));
     let services: BTreeMap<_, _> = own.map(|it| (it.id, it.spec.name.clone())).collect();
     if services.is_empty() {
         return Err(ApiError::not_found(format!("nothing found in stack: {name}")));
     }
-    of_services(&api, services, &uri).await
+    of_services(&api, Some(&name), services, &uri).await
 }
 
-async fn of_services(api: &Api, services: BTreeMap<ServiceId, String>, uri: &Uri) -> ApiResult {
+async fn of_services(
+    api: &Api,
+    stack: Option<&str>,
+    services: BTreeMap<ServiceId, String>,
+    uri: &Uri,
+) -> ApiResult {
     let request = LogsRequest { removed_of: services.keys().copied().collect(), ..request(uri)? };
     let mut subjects = Vec::new();
     for &id in &request.removed_of {
         subjects.push((Subject::Service(id), cluster::tasks(api, Some(id), None).await?));
     }
-    answer(api, Sources { services, subjects, origin: None }, request).await
+    answer(
+        api,
+        Sources { services, subjects, origin: None, stack: stack.map(str::to_owned) },
+        request,
+    )
+    .await
 }
 
 async fn task_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
@@ -88,8 +99,9 @@ async fn task_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -
     request.follow &= origin.is_none();
     request.container_id = origin.map(|origin| origin.container_id);
     let services = [(task.service_id, task.service_name.clone())].into();
+    let stack = task.stack().map(str::to_owned);
     let subjects = vec![(Subject::Task(task.id), vec![task])];
-    answer(&api, Sources { services, subjects, origin }, request).await
+    answer(&api, Sources { services, subjects, origin, stack }, request).await
 }
 
 fn request(uri: &Uri) -> ApiResult<LogsRequest> {
@@ -108,6 +120,8 @@ fn request(uri: &Uri) -> ApiResult<LogsRequest> {
 }
 
 async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult {
+    // The log option `env` copies variables into the attributes of each line.
+    let shows_attributes = api.caller.sees_environment(sources.stack.as_deref());
     let mut peers = peers::all(api);
     let answers = peers.iter().filter_map(|peer| past(api, peer, &sources, &request));
     let time =
@@ -122,7 +136,10 @@ async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult 
     }
     let own = api.clone();
     let mut known = BTreeMap::new();
-    let lines = past.chain(stream::select_all(followed)).map(move |task_line| {
+    let lines = past.chain(stream::select_all(followed)).map(move |mut task_line| {
+        if !shows_attributes && let Ok(line) = &mut task_line.line {
+            line.attributes.clear();
+        }
         let node = known.entry(task_line.node_id).or_insert_with(|| {
             if !peers.iter().any(|peer| peer.id == Some(task_line.node_id)) {
                 peers = peers::all(&own);

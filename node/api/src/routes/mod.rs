@@ -105,7 +105,7 @@ pub(crate) fn table() -> Vec<Route> {
         volumes::routes,
         watch::routes,
     ];
-    let document = v1(&OPENAPI, Read.admin(), |_, _| async { Ok(openapi::document(&table())) });
+    let document = v1(&OPENAPI, Read.logged_in(), |_, _| async { Ok(openapi::document(&table())) });
     modules.iter().flat_map(|routes| routes()).chain([document]).collect()
 }
 

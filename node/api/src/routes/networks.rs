@@ -24,6 +24,7 @@ use shoal_wire::docker::network as wire;
 use shoal_wire::docker::usage::{PruneReport, Pruned};
 use shoal_wire::go::non_empty;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest time that a list waits for the managers before it shows this node's own networks only.
@@ -33,12 +34,12 @@ const FILTERS: [&str; 7] = ["name", "id", "driver", "type", "scope", "label", "d
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/networks", Read.admin(), list),
-        get("/networks/", Read.admin(), list),
-        post("/networks/create", Write.admin(), create),
+        get("/networks", Read.viewer(), list),
+        get("/networks/", Read.viewer(), list),
+        post("/networks/create", Write.deployer(), create),
         post("/networks/prune", Write.admin(), prune),
-        get("/networks/{id}", Read.admin(), inspect),
-        delete("/networks/{id}", Write.admin(), remove),
+        get("/networks/{id}", Read.viewer(), inspect),
+        delete("/networks/{id}", Write.deployer(), remove),
         post("/networks/{id}/connect", Write.admin(), connect),
         post("/networks/{id}/disconnect", Write.admin(), disconnect),
     ]
@@ -55,10 +56,13 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     {
         return Err(ApiError::bad_request(format!("invalid filter: 'type'='{other}'")));
     }
-    let mut local = api.engine()?.network_list().await?;
+    let (mut local, shared) = match api.engine() {
+        Ok(engine) => (engine.network_list().await?, of_cluster(&api).await),
+        Err(_) => (Vec::new(), cluster::networks(&api).await?),
+    };
     local.retain(|info| dangling.is_none_or(|wanted| wanted == is_unused_here(info)));
     let mut rows: Vec<_> = local.iter().map(|info| local_network::summary(&info.network)).collect();
-    for view in of_cluster(&api).await {
+    for view in shared {
         // This node's instance of it has the same id.
         rows.retain(|row| row.id != view.network.id.to_string());
         if dangling.is_none() || dangling == Some(is_unused(&api, &view).await?) {
@@ -101,6 +105,12 @@ fn on_worker(api: &Api) -> Vec<NetworkView> {
         .and_then(|engine| engine.overlay())
         .filter(|_| !api.lifecycle.local().control_available);
     overlay.map(|overlay| network_out::views_of(&overlay.state())).unwrap_or_default()
+}
+
+/// A network of this node's engine. Those exist only for admins.
+fn find_local(api: &Api, text: &str) -> ApiResult<Option<Arc<shoal_engine::Network>>> {
+    let Ok(engine) = api.engine() else { return Ok(None) };
+    Ok(engine.network_find(text)?)
 }
 
 /// The id of the cluster's network that a local one stands for.
@@ -173,7 +183,7 @@ fn matches(row: &wire::Network, filters: &Filters, names: &NamePatterns) -> bool
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let wanted = |scope: &str| params.get("scope").is_none_or(|asked| asked == scope);
     if wanted("local")
-        && let Some(network) = api.engine()?.network_find(&id)?
+        && let Some(network) = find_local(&api, &id)?
         && cluster_id(&network).is_none()
     {
         let info = api.engine()?.network_inspect(&network.id).await?;
@@ -186,7 +196,7 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
         return inspect_on_worker(&api, &id, &params).await;
     }
     // Clients look a network up in this scope before they put its id into a service.
-    if NodeNetwork::named(&id).is_some() {
+    if NodeNetwork::named(&id).is_some() && api.caller.is_admin() {
         let local = local_network::summary(&api.engine()?.network_inspect(&id).await?.network);
         return Ok(Json(wire::Network { id, scope: "swarm".into(), ..local }).into_response());
     }
@@ -194,12 +204,11 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     let network_id = view.network.id.to_string();
     let nodes = cluster::nodes(&api).await?;
     let verbose = params.flag("verbose");
-    let mut around = Around {
-        containers: api.engine()?.containers_in(&network_id).await?,
-        nodes: &nodes,
-        ports: BTreeMap::new(),
-        verbose,
+    let containers = match api.engine() {
+        Ok(engine) => engine.containers_in(&network_id).await?,
+        Err(_) => Vec::new(),
     };
+    let mut around = Around { containers, nodes: &nodes, ports: BTreeMap::new(), verbose };
     if verbose {
         let services = cluster::services(&api).await?.into_iter();
         around.ports = services.map(|view| (view.service.id, view.service.ports)).collect();
@@ -209,6 +218,7 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
         out.status = Some(network_out::status(&view));
     }
     if view.network.spec.local.is_some()
+        && api.caller.is_admin()
         && let Some(info) = instance(&api, &network_id).await?
     {
         let wire::Network { containers, enable_ipv6, ipam, options, .. } =
@@ -230,6 +240,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::NetworkCrea
                 create_in_cluster(&api, local_network::for_cluster(request)?).await?
             }
             (request, false) => {
+                let engine = api.engine()?;
                 let name = &request.network.name;
                 if of_cluster(&api).await.iter().any(|view| view.network.spec.name == *name) {
                     return Err(taken(name));
@@ -238,7 +249,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::NetworkCrea
                     let field = format!("Labels.{CLUSTER_NETWORK_LABEL}");
                     return Err(ApiError::field(&field, "only the cluster sets it"));
                 }
-                api.engine()?.network_create(request).await?
+                engine.network_create(request).await?
             }
         },
     };
@@ -255,7 +266,7 @@ fn taken(name: &str) -> ApiError {
 /// Returns the id, and no warning.
 async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, String)> {
     cluster::require_manager(api)?;
-    let local = api.engine()?.network_find(&spec.name)?;
+    let local = find_local(api, &spec.name)?;
     if local.is_some_and(|local| local.name == spec.name && cluster_id(&local).is_none()) {
         return Err(taken(&spec.name));
     }
@@ -267,7 +278,7 @@ async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, S
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
     let is_manager = api.lifecycle.local().control_available;
     let shared = of_cluster(&api);
-    if let Some(network) = api.engine()?.network_find(&id)?
+    if let Some(network) = find_local(&api, &id)?
         && (cluster_id(&network).is_none()
             || !shared
                 .await

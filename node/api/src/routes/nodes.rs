@@ -21,8 +21,8 @@ use shoal_wire::v1::review::{CHECK_REMOVAL, DRAIN, MachineRemoval, NodeDrain, Wa
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/nodes", Read.admin(), list),
-        get("/nodes/{id}", Read.admin(), inspect),
+        get("/nodes", Read.viewer(), list),
+        get("/nodes/{id}", Read.viewer(), inspect),
         delete("/nodes/{id}", Write.admin(), remove),
         post("/nodes/{id}/update", Write.admin(), update),
         v1(&DRAIN, Write.admin(), drain),

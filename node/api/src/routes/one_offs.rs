@@ -19,9 +19,9 @@ const ERROR_CHARS_MAX: usize = 2_000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&CREATE_ONE_OFF, Write.admin(), create),
-        v1(&GET_ONE_OFF, Write.admin(), inspect),
-        v1(&REMOVE_ONE_OFF, Write.admin(), remove),
+        v1(&CREATE_ONE_OFF, Write.deployer(), create),
+        v1(&GET_ONE_OFF, Write.deployer(), inspect),
+        v1(&REMOVE_ONE_OFF, Write.deployer(), remove),
     ]
 }
 

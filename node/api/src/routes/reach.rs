@@ -13,11 +13,11 @@ use futures_util::future::{Either, select};
 use http::{StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use shoal_model::control::request::{GetNode, GetTask};
+use shoal_model::control::request::{GetNode, GetTask, MayEnter};
 use shoal_model::images::BUILDER_LABEL;
 use shoal_model::reach::{ReachRequest, Target};
 use shoal_model::rpc::RpcError;
-use shoal_model::{ContainerId, NodeId, Task, TaskId, TaskState, level};
+use shoal_model::{ContainerId, Node, NodeId, Task, TaskId, TaskState, level};
 use shoal_queries::questions::ReachTask;
 use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
@@ -32,8 +32,8 @@ const PASS_BYTES: usize = 64 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&CHOOSE_TASK, Read.admin(), choose),
-        v1_raw(&TUNNEL, Write.admin(), tunnel),
+        v1(&CHOOSE_TASK, Read.viewer(), choose),
+        v1_raw(&TUNNEL, Write.deployer(), tunnel),
         v1_raw(&BUILDER_TUNNEL, Write.admin(), builder_tunnel),
     ]
 }
@@ -54,8 +54,16 @@ async fn tunnel(
     let upgrade = upgrade_of(&mut request)?;
     let TunnelQuery { port } = query(request.uri())?;
     let (task, container_id) = find(&api, &name).await?;
-    let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
+    if !api.caller.is_admin() {
+        ask(&api, MayEnter(task.id)).await?;
+        require_confining(&node)?;
+    }
+    let target = match port {
+        Some(port) => Target::Port { container_id, port: port.get() },
+        None if api.caller.is_admin() => Target::Api,
+        None => Target::UnprivilegedApi,
+    };
     let question =
         ReachTask(ReachRequest { task_id: task.id, target, author: api.author(), purpose: None });
     let halves = open(&api, node.id, question).await.map_err(|err| {
@@ -63,6 +71,17 @@ async fn tunnel(
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
     })?;
     Ok(switch(&api, upgrade, halves))
+}
+
+/// Refuses a node that would give everybody in a tunnel the rights of an admin.
+fn require_confining(node: &Node) -> ApiResult<()> {
+    if node.description.as_ref().is_some_and(|known| known.feature_level_max >= level::V0_2) {
+        return Ok(());
+    }
+    let name = node.display_name();
+    let text =
+        format!("node `{name}` is too old to let anybody but an admin into a task: upgrade it");
+    Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
 /// The connection becomes a tunnel to the builder of a node.

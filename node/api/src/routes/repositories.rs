@@ -2,8 +2,9 @@
 
 use crate::cluster::{self, ask};
 use crate::convert::volume;
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
+use shoal_model::access::Role;
 use shoal_model::control::request::GetBackupCredentials;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::Repository;
@@ -65,11 +66,33 @@ pub(super) async fn list(
     key: &ListKey,
     reader: Option<NodeId>,
 ) -> ApiResult<Vec<ListedBackup>> {
+    require_own_part(api, key).await?;
     let credentials = ask(api, GetBackupCredentials(key.repository.clone())).await?;
     let repository = key.repository.clone();
     let question = ListBackups(BackupQuery { repository, credentials, volume: key.volume.clone() });
     let nodes = api.control.nodes();
     on_a_reader(api, key, reader, |node_id| nodes.ask(Some(node_id), &question)).await
+}
+
+/// Several stacks may share a repository. So a deployer reads only the part of one of its volumes, which may also be one
+/// that a service of its own declares, and that does not exist yet.
+async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
+    if api.caller.is_admin() {
+        return Ok(());
+    }
+    let Some(name) = &key.volume else { return api.caller.require_admin() };
+    let deploys = |stack: Option<&str>| api.caller.require_role(Role::Deployer, stack);
+    if let Some(volume) = cluster::volumes(api).await?.iter().find(|volume| volume.name == *name) {
+        return deploys(volume.stack());
+    }
+    let services = cluster::services(api).await?;
+    match services.iter().find(|view| view.service.spec.volumes.contains_key(name)) {
+        Some(view) => deploys(view.service.stack()),
+        None => Err(ApiError::not_found(format!(
+            "the cluster has no volume `{name}`, and only an admin reads the backups of one that is gone: deploy \
+             its stack first"
+        ))),
+    }
 }
 
 /// Lets one node after the other try to `read` the repository. If all fail, the error is that of the likeliest.

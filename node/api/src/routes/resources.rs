@@ -3,7 +3,7 @@
 //! A manager finds the nodes in its own copy of the store. A full disk may be the reason why there is no quorum.
 
 use crate::caller::Permission::{Read, Write};
-use crate::cluster::require_manager;
+use crate::cluster::{self, require_manager};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
@@ -12,6 +12,7 @@ use crate::state::Api;
 use shoal_history::requests;
 use shoal_history::usage::{KEEP_S, POINTS_MAX, Query, Select, Span, merge};
 use shoal_model::Node;
+use shoal_model::access::Role;
 use shoal_model::control::only_match;
 use shoal_model::query::NodeQuery;
 use shoal_model::route::RouteKey;
@@ -28,15 +29,16 @@ const SETTLE_S: u64 = 1;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&USAGE_HISTORY, Read.admin(), history),
-        v1(&ROUTE_TRAFFIC, Read.admin(), traffic),
+        v1(&USAGE_HISTORY, Read.viewer(), history),
+        v1(&ROUTE_TRAFFIC, Read.viewer(), traffic),
         v1(&NODE_DISK, Read.admin(), disk),
         v1(&PRUNE_NODE, Write.admin(), prune),
     ]
 }
 
 async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
-    let question = read_query(&call.query)?;
+    let mut question = read_query(&call.query)?;
+    question.query.select = confined(&api, question.query.select).await?;
     let is_single = api.lifecycle.local().state == LocalState::Inactive;
     let wanted = match &call.query.node {
         Some(text) => find(&api, text)?.map(|node| vec![node]),
@@ -45,10 +47,39 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
     };
     let Some(wanted) = wanted else {
         let own = api.control.nodes().ask(None, &question).await?;
-        return Ok(merge(&question.query, vec![(api.engine()?.info().await?.hostname, own)]));
+        return Ok(merge(
+            &question.query,
+            vec![(api.engine_unchecked().info().await?.hostname, own)],
+        ));
     };
     let (answers, silent_nodes) = ask_each(&api, &wanted, &question).await;
     Ok(UsageHistory { silent_nodes, ..merge(&question.query, answers) })
+}
+
+/// What the caller may have of `select`. Nodes know only labels, so the leader says which services are meant.
+async fn confined(api: &Api, select: Select) -> ApiResult<Select> {
+    if api.caller.access.sees(None) && !matches!(select, Select::Container(_)) {
+        return Ok(select);
+    }
+    Ok(match select {
+        Select::Stack(name) => {
+            let all = cluster::services(api).await?.into_iter().map(|view| view.service);
+            let own = all.filter(|service| service.stack() == Some(name.as_str()));
+            Select::Services(own.map(|service| service.id.to_string()).collect())
+        }
+        Select::Service(text) => {
+            Select::Service(cluster::service(api, &text).await?.service.id.to_string())
+        }
+        Select::Task(text) => Select::Task(cluster::task(api, &text).await?.id.to_string()),
+        Select::Cluster | Select::Node => {
+            api.caller.require_role(Role::Viewer, None)?;
+            select
+        }
+        Select::Container(_) | Select::Services(_) => {
+            api.caller.require_admin()?;
+            select
+        }
+    })
 }
 
 /// Every node is asked, because any may have been an ingress node earlier in the day.
@@ -58,7 +89,9 @@ async fn traffic(api: Api, call: V1<TrafficQuery>) -> ApiResult<RouteTraffic> {
     let route = key.map_err(|err| ApiError::field("route", err))?.map(|key| key.to_string());
     let (seconds, points) = read_span(seconds, points)?;
     let until = until.unwrap_or_else(|| crate::time::now().seconds().unsigned_abs());
-    let query = requests::Query { route, service, span: Span::including(until, seconds, points) };
+    let span = Span::including(until, seconds, points);
+    let visible = cluster::visible_service_names(&api).await?;
+    let query = requests::Query { route, service, span, visible };
     let question = ReadRequestHistory { query, seconds };
     let (answers, silent_nodes) = ask_each(&api, &known_nodes(&api)?, &question).await;
     let shares = answers.into_iter().map(|(_, share)| share).collect();

@@ -39,11 +39,11 @@ const PATH_BYTES_MAX: usize = 4_096;
 /// All of these need the right to write, because the caller chooses the server that a secret's credentials go to.
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::RESTORE, Write.admin(), restore),
-        v1(&volume::RESTORE_NEW, Write.admin(), restore_new),
-        v1(&volume::BACKUPS, Write.admin(), backups),
-        v1_raw(&wire::FILE, Write.admin(), file),
-        v1(&wire::REHEARSE, Write.admin(), rehearse),
+        v1(&wire::RESTORE, Write.deployer(), restore),
+        v1(&volume::RESTORE_NEW, Write.deployer(), restore_new),
+        v1(&volume::BACKUPS, Write.deployer(), backups),
+        v1_raw(&wire::FILE, Write.deployer(), file),
+        v1(&wire::REHEARSE, Write.deployer(), rehearse),
     ]
 }
 

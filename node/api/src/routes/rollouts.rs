@@ -29,12 +29,12 @@ type NetworkNames = [(NetworkId, NetworkSpec)];
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // A plan compares the caller's data with that of secrets, and runs the caller's templates on them.
-        v1(&PLAN, Write.admin(), plan),
-        v1(&wire::HISTORY, ReadSensitive.admin(), history),
-        v1(&wire::DIFF, ReadSensitive.admin(), diff),
-        v1(&wire::STEER, Write.admin(), steer),
-        v1(&wire::RUNS, Read.admin(), runs),
-        v1(&wire::RUN_NOW, Write.admin(), run),
+        v1(&PLAN, Write.deployer(), plan),
+        v1(&wire::HISTORY, ReadSensitive.viewer(), history),
+        v1(&wire::DIFF, ReadSensitive.viewer(), diff),
+        v1(&wire::STEER, Write.deployer(), steer),
+        v1(&wire::RUNS, Read.viewer(), runs),
+        v1(&wire::RUN_NOW, Write.deployer(), run),
     ]
 }
 

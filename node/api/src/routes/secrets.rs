@@ -27,18 +27,18 @@ const OWN: &str = "/shoal/v1";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/secrets", Read.admin(), list),
-        post("/secrets/create", Write.admin(), create),
-        get("/secrets/{id}", Read.admin(), inspect),
-        delete("/secrets/{id}", Write.admin(), remove),
-        post("/secrets/{id}/update", Write.admin(), update),
-        v1_raw(&UPDATE_SECRET, Write.admin(), update),
-        get("/configs", Read.admin(), list),
-        post("/configs/create", Write.admin(), create),
-        get("/configs/{id}", Read.admin(), inspect),
-        delete("/configs/{id}", Write.admin(), remove),
-        post("/configs/{id}/update", Write.admin(), update),
-        v1_raw(&UPDATE_CONFIG, Write.admin(), update),
+        get("/secrets", Read.viewer(), list),
+        post("/secrets/create", Write.deployer(), create),
+        get("/secrets/{id}", Read.viewer(), inspect),
+        delete("/secrets/{id}", Write.deployer(), remove),
+        post("/secrets/{id}/update", Write.deployer(), update),
+        v1_raw(&UPDATE_SECRET, Write.deployer(), update),
+        get("/configs", Read.viewer(), list),
+        post("/configs/create", Write.deployer(), create),
+        get("/configs/{id}", Read.viewer(), inspect),
+        delete("/configs/{id}", Write.deployer(), remove),
+        post("/configs/{id}/update", Write.deployer(), update),
+        v1_raw(&UPDATE_CONFIG, Write.deployer(), update),
     ]
 }
 

@@ -35,11 +35,11 @@ const GENERATED_NAME_DIGITS: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/services", Read.admin(), list),
-        post("/services/create", Write.admin(), create),
-        get("/services/{id}", Read.admin(), inspect),
-        delete("/services/{id}", Write.admin(), remove),
-        post("/services/{id}/update", Write.admin(), update),
+        get("/services", Read.viewer(), list),
+        post("/services/create", Write.deployer(), create),
+        get("/services/{id}", Read.viewer(), inspect),
+        delete("/services/{id}", Write.deployer(), remove),
+        post("/services/{id}/update", Write.deployer(), update),
     ]
 }
 

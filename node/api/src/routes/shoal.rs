@@ -31,13 +31,13 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // Reasons quote the errors of tasks.
-        v1(&service::EXPLAIN, ReadSensitive.admin(), explain),
-        v1(&image::SECOND_COPY, Read.admin(), second_copy),
+        v1(&service::EXPLAIN, ReadSensitive.viewer(), explain),
+        v1(&image::SECOND_COPY, Read.viewer(), second_copy),
         v1(&image::PUSH, Write.admin(), push_image),
         v1(&wire::TOKENS, Read.admin(), tokens),
         v1(&wire::ROTATE_TOKEN, Write.admin(), rotate_token).secret(),
         v1(&wire::CREATE_TOKEN, Write.admin(), create_token).secret(),
-        v1(&usage::USAGE, Read.admin(), usage),
+        v1(&usage::USAGE, Read.viewer(), usage),
         v1(&mesh::CHECK, Read.admin(), net_check),
         v1(&mesh::ROTATE_KEYS, Write.admin(), rotate_keys),
     ]
@@ -238,7 +238,15 @@ fn catch_up(known: &mut [NodeNetworkView], later: &[NodeNetworkView]) {
 
 async fn usage(api: Api, _: V1) -> ApiResult<Vec<usage::NodeUsage>> {
     let nodes = nodes_by_name(&api).await?;
-    let readings = api.control.nodes().ask_all(&nodes, &ReadUsage).await;
+    let visible = cluster::visible_service_names(&api).await?;
+    let is_seen = |container: &usage::ContainerUsage| match (&container.service, &visible) {
+        (Some(service), Some(names)) => names.contains(service),
+        (_, visible) => visible.is_none(),
+    };
+    let mut readings = api.control.nodes().ask_all(&nodes, &ReadUsage).await;
+    for reading in readings.iter_mut().filter_map(|(_, reading)| reading.as_mut().ok()) {
+        reading.containers.retain(is_seen);
+    }
     let rows = readings.into_iter().map(|(node, reading)| usage::NodeUsage {
         id: node.id.to_string(),
         name: node.display_name(),

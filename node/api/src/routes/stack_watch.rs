@@ -42,7 +42,7 @@ const QUESTIONS_AT_ONCE_MAX: usize = 8;
 
 pub(super) fn routes() -> Vec<Route> {
     // The status and the explanations quote the errors of tasks.
-    vec![v1_raw(&WATCH_STACK, ReadSensitive.admin(), watch)]
+    vec![v1_raw(&WATCH_STACK, ReadSensitive.viewer(), watch)]
 }
 
 async fn watch(State(api): State<Api>, Path(stack): Path<String>, uri: Uri) -> ApiResult {

@@ -37,16 +37,16 @@ use std::collections::BTreeSet;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // These two have the error texts of tasks, which may quote variables and commands.
-        v1(&PROGRESS, ReadSensitive.admin(), progress),
-        v1(&wire::STATUS, ReadSensitive.admin(), status),
-        v1(&wire::CONTENT, ReadSensitive.admin(), content),
+        v1(&PROGRESS, ReadSensitive.viewer(), progress),
+        v1(&wire::STATUS, ReadSensitive.viewer(), status),
+        v1(&wire::CONTENT, ReadSensitive.deployer(), content),
         // A build may print whatever it was given, such as a token in an argument.
-        v1(&wire::BUILD_LOG, Write.admin(), build_log),
-        v1_raw(&wire::DEPLOY, Write.admin(), deploy),
-        v1(&wire::ROLL_BACK, Write.admin(), roll_back),
-        v1(&wire::PROMOTE, Write.admin(), promote),
-        v1(&wire::ABORT, Write.admin(), abort),
-        v1(&wire::FORGET, Write.admin(), forget),
+        v1(&wire::BUILD_LOG, Write.deployer(), build_log),
+        v1_raw(&wire::DEPLOY, Write.deployer(), deploy),
+        v1(&wire::ROLL_BACK, Write.deployer(), roll_back),
+        v1(&wire::PROMOTE, Write.deployer(), promote),
+        v1(&wire::ABORT, Write.deployer(), abort),
+        v1(&wire::FORGET, Write.deployer(), forget),
     ]
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::Uri;
+use shoal_model::condition::ConditionKind;
 use shoal_wire::v1::status::{STATUS, Status, WATCH_STATUS};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -21,7 +22,7 @@ const REPEAT_PERIOD: Duration = Duration::from_secs(10);
 const SPACING: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&STATUS, Read.admin(), once), v1_raw(&WATCH_STATUS, Read.admin(), watch)]
+    vec![v1(&STATUS, Read.viewer(), once), v1_raw(&WATCH_STATUS, Read.viewer(), watch)]
 }
 
 async fn once(api: Api, _: V1) -> ApiResult<Status> {
@@ -30,7 +31,17 @@ async fn once(api: Api, _: V1) -> ApiResult<Status> {
 
 async fn status(api: &Api) -> ApiResult<Status> {
     api.lifecycle.resumed().await;
-    Ok(api.caller.visible(api.status.status().await?))
+    let caller = &api.caller;
+    let mut status = api.status.status(&caller.access).await?;
+    status.conditions.retain_mut(|condition| {
+        let stack = condition.subject.stack.as_deref();
+        if !caller.sees_environment(stack) {
+            condition.quote.clear();
+        }
+        // Everybody must learn that the rest of the answer may be out of date.
+        caller.access.sees(stack) || condition.kind == ConditionKind::QuorumLost.as_str()
+    });
+    Ok(caller.visible(status))
 }
 
 async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {

@@ -18,15 +18,16 @@ use shoal_model::control::NodeView;
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::platform::oci_architecture;
 use shoal_model::reference::registry_of_server;
-use shoal_model::{Node, NodeState, SERVER_VERSION};
+use shoal_model::{Node, NodeState, SERVER_VERSION, Timestamp};
+use shoal_wire::docker::swarm::Swarm;
 use shoal_wire::docker::system as wire;
 use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/_ping", Read.admin(), ping),
-        get("/version", Read.admin(), version),
-        get("/info", Read.admin(), info),
+        get("/_ping", Read.logged_in(), ping),
+        get("/version", Read.logged_in(), version),
+        get("/info", Read.logged_in(), info),
         get("/metrics", Read.admin(), metrics),
         post("/auth", Write.admin(), login),
     ]
@@ -103,7 +104,10 @@ async fn version(State(api): State<Api>) -> ApiResult {
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
-    let mut engine = api.engine_unchecked().info().await?;
+    let Ok(local_engine) = api.engine() else {
+        return Ok(Json(info_for_team(&api, version).await?).into_response());
+    };
+    let mut engine = local_engine.info().await?;
     engine.event_listeners += api.events.listeners();
     let local = api.lifecycle.local();
     let mut out = wire::Info {
@@ -112,7 +116,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
         system_time: crate::time::now().rfc3339(),
         shoal_version: api.version.to_string(),
         swarm: local_out::swarm(&local),
-        ..local_out::info(engine, &api.engine_unchecked().policy(), version)
+        ..local_out::info(engine, &local_engine.policy(), version)
     };
     out.swarm = api.caller.visible(out.swarm);
     if local.control_available {
@@ -131,6 +135,41 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     }
     api.status.settings().show(&mut out);
     Ok(Json(out).into_response())
+}
+
+/// What clients need to know of the daemon that they talk to. It says nothing about containers, settings or troubles.
+async fn info_for_team(api: &Api, version: ApiVersion) -> ApiResult<wire::Info> {
+    let engine = api.engine_unchecked();
+    let all = local_out::info(engine.info().await?, &engine.policy(), version);
+    let local = api.lifecycle.local();
+    let mut swarm = wire::SwarmInfo { error: String::new(), ..local_out::swarm(&local) };
+    // A client takes the cluster's id as the sign that this manager has a leader.
+    let nodes = tokio::time::timeout(OVERVIEW_TIMEOUT, cluster::nodes(api)).await;
+    let nodes = match nodes {
+        Ok(Err(err)) if err.status() == StatusCode::FORBIDDEN => Some(Vec::new()),
+        Ok(answer) => answer.ok(),
+        Err(_) => None,
+    };
+    if let (Some(nodes), Some(id)) = (nodes, local.cluster_id) {
+        // Docker's client fails on an empty time.
+        let never = || crate::time::rfc3339(Timestamp(0));
+        let (id, created_at, updated_at) = (id.to_string(), never(), never());
+        swarm.cluster = Some(Swarm { id, created_at, updated_at, ..Swarm::default() });
+        swarm.nodes = Some(nodes.len());
+        swarm.managers = Some(nodes.iter().filter(|view| view.node.manager.is_some()).count());
+        swarm.feature_level = nodes.first().map(|view| view.cluster_level);
+    }
+    Ok(wire::Info {
+        name: all.name,
+        os_type: all.os_type,
+        architecture: all.architecture,
+        index_server_address: all.index_server_address,
+        server_version: all.server_version,
+        shoal_version: api.version.to_string(),
+        system_time: crate::time::now().rfc3339(),
+        swarm,
+        ..wire::Info::default()
+    })
 }
 
 async fn overview(api: &Api) -> ApiResult<(Vec<NodeView>, shoal_model::Cluster)> {

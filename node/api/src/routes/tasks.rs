@@ -37,7 +37,7 @@ const DESIRED_STATES: [&str; 14] = [
 ];
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![get("/tasks", Read.admin(), list), get("/tasks/{id}", Read.admin(), inspect)]
+    vec![get("/tasks", Read.viewer(), list), get("/tasks/{id}", Read.viewer(), inspect)]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

@@ -29,7 +29,7 @@ const KINDS: [(Kind, WatchKind); 7] = [
 ];
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1_raw(&WATCH, Read.admin(), watch)]
+    vec![v1_raw(&WATCH, Read.viewer(), watch)]
 }
 
 async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {

@@ -461,7 +461,10 @@ impl StatusOps for FakeCluster {
         Default::default()
     }
 
-    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError> {
+    async fn status(
+        &self,
+        _: &shoal_model::access::Access,
+    ) -> Result<shoal_wire::v1::status::Status, RpcError> {
         Ok(Default::default())
     }
 

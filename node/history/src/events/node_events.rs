@@ -2,15 +2,18 @@
 
 use super::journal::Journal;
 use super::query::{Frame, Query};
-use futures_util::future::{self, BoxFuture};
-use futures_util::stream::{self, BoxStream, StreamExt as _};
+use futures_util::future::{self, BoxFuture, FutureExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use shoal_engine::{EngineError, EngineHandle, EventFilter, RecentEvents};
 use shoal_model::Timestamp;
+use shoal_model::access::Access;
 use shoal_model::event::{Event, EventType, Scope};
 use shoal_model::netstate::STACK_LABEL;
+use shoal_model::rpc::RpcError;
 use std::io;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 type Events = BoxStream<'static, Result<Event, EngineError>>;
 
@@ -67,6 +70,40 @@ impl NodeEvents {
             let horizon = subscription.horizon();
             let recent = subscription.into_stream();
             Ok(self.older_than(horizon, filter).await.chain(recent).boxed())
+        })
+    }
+
+    /// As [`Self::listen`], for a caller who sees only some stacks. Only the journal knows the stack of an event, so they
+    /// all come from there. The caller applies the filter's keys.
+    ///
+    /// # Errors
+    /// The journal does not answer.
+    pub fn listen_as(
+        &self,
+        access: Access,
+        filter: EventFilter,
+    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<Event, RpcError>>, RpcError>> {
+        Box::pin(async move {
+            let now = Timestamp::from(SystemTime::now());
+            let EventFilter { since, until, .. } = filter;
+            let query = Query {
+                since: since.or(until.is_none().then_some(now)),
+                until,
+                follow: until.is_none_or(|until| until > now),
+                visible_to: Some(access),
+                ..Query::default()
+            };
+            let end = match until.filter(|_| query.follow) {
+                Some(until) => tokio::time::sleep(until.since(now)).boxed(),
+                None => future::pending().boxed(),
+            };
+            let events = self.journal.read(query).await?.try_filter_map(|frame| {
+                future::ok(match frame {
+                    Frame::Record(record) => as_dockers(record.event),
+                    Frame::Begin(_) => None,
+                })
+            });
+            Ok(events.take_until(end).boxed())
         })
     }
 

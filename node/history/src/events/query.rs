@@ -2,6 +2,7 @@
 
 use super::record::Record;
 use serde::{Deserialize, Serialize};
+use shoal_model::access::Access;
 use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::{NodeId, Timestamp};
@@ -31,6 +32,10 @@ pub struct Query {
     pub node_id: Option<NodeId>,
     /// Leave out the scope `local`.
     pub swarm_only: bool,
+    /// Only the events of the scope `swarm` in the stacks that this caller sees. Those of the scope `local` are left out,
+    /// because their attributes are labels, which any image can set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visible_to: Option<Access>,
 }
 
 /// One part of a node's answer.
@@ -49,7 +54,7 @@ impl Query {
             event.attributes.get(if event.kind == kind { "name" } else { label }) == Some(name)
         };
         let is_in_scope = match event.scope {
-            Scope::Local => !self.swarm_only,
+            Scope::Local => !self.swarm_only && self.visible_to.is_none(),
             Scope::Swarm => self.node_id.is_none() || self.node_id == node_of(event),
         };
         self.after.is_none_or(|after| *serial > after)
@@ -58,8 +63,15 @@ impl Query {
             && self.service.iter().all(|it| is_about(EventType::Service, SERVICE_NAME_LABEL, it))
             && self.stack.iter().all(|it| is_about(EventType::Stack, STACK_LABEL, it))
             && is_in_scope
+            && self.visible_to.as_ref().is_none_or(|access| access.sees(stack_of(event)))
             && event.matches(&self.filters)
     }
+}
+
+/// The stack that an event of the scope `swarm` is about, as the managers have recorded it.
+fn stack_of(event: &Event) -> Option<&str> {
+    let key = if event.kind == EventType::Stack { "name" } else { STACK_LABEL };
+    event.attributes.get(key).map(String::as_str)
 }
 
 /// The node that an event of the scope `swarm` is about.
@@ -84,5 +96,26 @@ impl Frame {
             }
             begin @ Self::Begin(_) => begin,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::access::{Grant, Role};
+
+    #[test]
+    fn a_viewer_gets_the_events_of_its_stacks_and_none_that_a_label_claims() {
+        let grant = Grant::new(Role::Viewer, vec!["shop".parse().unwrap()]);
+        let query = Query { visible_to: Some(Access::new("ann", [grant])), ..Query::default() };
+        let sees = |kind, scope, key: &str, stack: &str| {
+            let event = Event::new(kind, "create", "id", Timestamp(1)).with(key, stack);
+            query.matches(&Record::new(&Event { scope, ..event }, None))
+        };
+        assert!(sees(EventType::Service, Scope::Swarm, STACK_LABEL, "shop"));
+        assert!(sees(EventType::Stack, Scope::Swarm, "name", "shop"));
+        assert!(!sees(EventType::Service, Scope::Swarm, STACK_LABEL, "bank"));
+        assert!(!sees(EventType::Service, Scope::Swarm, "name", "shop"));
+        assert!(!sees(EventType::Container, Scope::Local, STACK_LABEL, "shop"));
     }
 }

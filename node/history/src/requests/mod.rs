@@ -143,6 +143,7 @@ mod tests {
             route: Some("a.test".to_owned()),
             service: None,
             span: Span::including(131, 40, 2),
+            visible: None,
         };
         let share = read(dir.path(), &query);
         let merged = merge(&query, vec![share.clone(), share]);

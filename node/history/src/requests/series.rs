@@ -6,7 +6,7 @@ use shoal_model::error::printable;
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_wire::v1::route_traffic::{RouteTraffic, TrafficSeries, TrafficTotal};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most routes and versions of one answer. With all their steps, they fit into a worker's frame.
@@ -22,6 +22,8 @@ pub struct Query {
     /// The name of a service.
     pub service: Option<String>,
     pub span: Span,
+    /// The names of the services that the caller sees, unless it sees all.
+    pub visible: Option<BTreeSet<String>>,
 }
 
 /// The requests of each step that has any.
@@ -45,6 +47,7 @@ impl Query {
         };
         self.route.as_ref().is_none_or(is_below)
             && self.service.as_ref().is_none_or(|wanted| *wanted == subject.service)
+            && self.visible.as_ref().is_none_or(|names| names.contains(&subject.service))
     }
 }
 
@@ -157,7 +160,7 @@ mod tests {
             (Arc::new(subject), Steps::from([(1, counts), (usize::MAX, counts)]))
         };
         let share = Share { series: (0..1_000).map(series).collect(), is_truncated: false };
-        let query = Query { route: None, service: None, span: Span::new(20, 20, 2) };
+        let query = Query { route: None, service: None, span: Span::new(20, 20, 2), visible: None };
         let merged = merge(&query, vec![share.clone(), share]);
         assert_eq!(merged.series.len(), SERIES_MAX);
         assert!(

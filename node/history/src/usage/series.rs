@@ -5,7 +5,7 @@ use super::sampler::NAME_CHARS_MAX;
 use serde::{Deserialize, Serialize};
 use shoal_model::error::printable;
 use shoal_wire::v1::usage_history::{UsageHistory, UsageSeries};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most steps of one answer.
 pub const POINTS_MAX: u32 = 720;
@@ -32,6 +32,8 @@ pub enum Select {
     Service(String),
     Task(String),
     Container(String),
+    /// The services with these ids. Unlike a stack's name, an id is not a label that an image can set.
+    Services(BTreeSet<String>),
 }
 
 /// Steps of equal length. All nodes get the same ones, so that their answers can be added.
@@ -111,6 +113,7 @@ impl Select {
             Self::Node => Some(if task.is_some() { service.as_str() } else { name.as_str() }),
             Self::Stack(text) => (text == stack).then_some(service.as_str()),
             Self::Service(text) => (text == service || is_id(text, service_id)).then_some(slot),
+            Self::Services(ids) => ids.contains(service_id).then_some(service.as_str()),
             Self::Task(text) => task.is_some_and(|task| is_id(text, &task)).then_some(slot),
             Self::Container(text) => (text == name || is_id(text, id)).then_some(slot),
         }

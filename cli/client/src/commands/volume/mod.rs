@@ -46,14 +46,16 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Ls { list, cluster: true } => ls_cluster(client, list).await,
         VolumeCommand::Ls { list, cluster: false } => ls(client, list).await,
         VolumeCommand::Inspect { format, volumes, cluster: true } => {
-            inspect_each(&volumes, &format, async |name| {
-                serde_json::to_value(client.v1(&INSPECT, &[name]).send().await?).map_err(protocol)
-            })
-            .await
+            inspect_each(&volumes, &format, async |name| of_cluster(client, name).await).await
         }
         VolumeCommand::Inspect { format, volumes, cluster: false } => {
             inspect_each(&volumes, &format, async |name| {
-                or_elsewhere(client, name, client.get(&["volumes", name]).json().await).await
+                match client.get(&["volumes", name]).json().await {
+                    Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) => {
+                        of_cluster(client, name).await
+                    }
+                    answer => or_elsewhere(client, name, answer).await,
+                }
             })
             .await
         }
@@ -85,6 +87,10 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
     }
 }
 
+async fn of_cluster(client: &Client, name: &str) -> Result<serde_json::Value> {
+    serde_json::to_value(client.v1(&INSPECT, &[name]).send().await?).map_err(protocol)
+}
+
 /// Adds to "no such volume" where it is, if the cluster knows that.
 async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Result<T> {
     let Err(CliError::Daemon { status, code: code @ ErrorCode::NotFound, mut message }) = answer
@@ -103,7 +109,13 @@ async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Resu
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = [("filters", filters(&args.filters)?)];
-    let mut found: VolumeList = client.get(&["volumes"]).query(&options).json().await?;
+    let mut found = match client.get(&["volumes"]).query(&options).json::<VolumeList>().await {
+        // Only admins see the volumes of a machine. Everybody else means those of the cluster.
+        Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) => {
+            return ls_cluster(client, args).await;
+        }
+        answer => answer?,
+    };
     found.volumes.sort_by_key(|volume| human::natural_order(&volume.name));
     let rows = list::rows(found.volumes.iter().map(disk_usage::volume_row));
     let style = style(&args, "volumesFormat", "Name").with_raw(disk_usage::VOLUME_RAW);
