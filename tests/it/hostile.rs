@@ -122,6 +122,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
             vec![frames!(ForwardedRequest {
                 caller: victim,
                 user: None,
+                credential: None,
                 repeated: true,
                 request: remove
             })]

@@ -5,8 +5,9 @@ use super::handler::{Call, Handler};
 use crate::context::Context;
 use crate::rules::Failure;
 use crate::store::State;
-use shoal_model::NodeId;
+use shoal_model::access::Access;
 use shoal_model::control::{ControlRequest, Response as _};
+use shoal_model::{CredentialId, NodeId};
 
 impl Context {
     #[expect(clippy::too_many_lines, reason = "one flat table with an arm per request")]
@@ -14,10 +15,12 @@ impl Context {
         &self,
         state: &State,
         caller: NodeId,
+        access: &Access,
+        credential: Option<CredentialId>,
         request: ControlRequest,
         repeated: bool,
     ) -> Result<Answer, Failure> {
-        let call = Call { context: self, state, caller, repeated };
+        let call = Call { context: self, state, caller, access, credential, repeated };
         let frames = match request {
             ControlRequest::FindService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::FindNode(it) => it.handle(call).await?.into_frames(),
@@ -33,6 +36,16 @@ impl Context {
             ControlRequest::RotateCertificateKeys(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ChangeAudit(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ReportAudit(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListIdentities(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::CreateIdentity(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::InviteAgain(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ChangeGrants(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveIdentity(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RedeemInvitation(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::CreateBrowserLink(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RedeemBrowserLink(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::LogOut(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveCredential(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListReceivers(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AddReceiver(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveReceiver(it) => it.handle(call).await?.into_frames(),

@@ -7,6 +7,7 @@ use crate::quorum;
 use crate::rules::{Effect, Failure, level_refusal, rpc_error};
 use crate::store::{State, role_now};
 use futures_util::future::BoxFuture;
+use shoal_model::access::Actor;
 use shoal_model::codec::{self, CodecError};
 use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest};
 use shoal_model::error::printable;
@@ -62,26 +63,28 @@ impl ControlApi {
         self.send(caller, None, request).await
     }
 
-    /// Answers a request that `user` has made to this node's API. The Raft entries of a change name that user and this
+    /// Answers a request that `actor` has made to this node's API. The Raft entries of a change name that user and this
     /// node.
     ///
     /// # Errors
     /// As [`Self::answer`].
     pub fn answer_user(
         &self,
-        user: String,
+        actor: Actor,
         request: ControlRequest,
     ) -> BoxFuture<'_, Result<Answer, RpcError>> {
-        Box::pin(self.send(self.node_id, Some(user), request))
+        Box::pin(self.send(self.node_id, Some(actor), request))
     }
 
     async fn send(
         &self,
         caller: NodeId,
-        user: Option<String>,
+        actor: Option<Actor>,
         request: ControlRequest,
     ) -> Result<Answer, RpcError> {
-        let mut request = ForwardedRequest { caller, user, repeated: false, request };
+        let (user, credential) =
+            actor.map_or((None, None), |actor| (Some(actor.name), actor.credential));
+        let mut request = ForwardedRequest { caller, user, repeated: false, request, credential };
         let state = self.context.store.view();
         if is_guard(&request.request) && state.feature_level() < request.request.feature_level() {
             let answer = self.execute_on(&state, self.node_id, request).await;
@@ -171,7 +174,7 @@ impl ControlApi {
         forwarder: NodeId,
         forwarded: ForwardedRequest,
     ) -> Result<Answer, Failure> {
-        let ForwardedRequest { caller, user, repeated, request } = forwarded;
+        let ForwardedRequest { caller, user, repeated, request, credential } = forwarded;
         let needed = if is_of_any_node(&request) { NodeRole::Worker } else { NodeRole::Manager };
         for (id, needed) in [(forwarder, NodeRole::Manager), (caller, needed)] {
             let role = state.node(id).map(|node| role_now(node));
@@ -181,6 +184,8 @@ impl ControlApi {
                 return Err(Failure::new(ErrorCode::PermissionDenied, message));
             }
         }
+        let access =
+            state.access_of(credential, self.context.clock.now()).map_err(RpcError::from)?;
         // The author's node is the one that the transport has authenticated. `caller` is only that node's claim.
         let author = user.map(|user| Author {
             user: printable(&user, Author::USER_CHARS_MAX),
@@ -188,7 +193,7 @@ impl ControlApi {
             node_name: state.node_name(forwarder),
         });
         let context = Context { author: author.map(Arc::new), ..self.context.clone() };
-        context.execute(state, caller, request, repeated).await
+        context.execute(state, caller, &access, credential, request, repeated).await
     }
 
     async fn forward(

@@ -3,8 +3,9 @@
 use crate::context::Context;
 use crate::rules::Failure;
 use crate::store::State;
-use shoal_model::NodeId;
+use shoal_model::access::Access;
 use shoal_model::control::Request;
+use shoal_model::{CredentialId, NodeId};
 
 /// A request that the leader can execute.
 pub(super) trait Handler: Request {
@@ -18,6 +19,10 @@ pub(super) struct Call<'a> {
     /// A view of the store that holds every write acknowledged before the request.
     pub(super) state: &'a State,
     pub(super) caller: NodeId,
+    /// What the user may do, by the grants in `state`.
+    pub(super) access: &'a Access,
+    /// What the user has logged in with. `None` is root.
+    pub(super) credential: Option<CredentialId>,
     /// An earlier attempt may have taken effect, so finding that effect is success.
     pub(super) repeated: bool,
 }

@@ -90,7 +90,7 @@ impl Handler for UpdateNode {
 impl Handler for RemoveNode {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id, force } = self;
-        let Call { context, state, caller, repeated } = call;
+        let Call { context, state, caller, repeated, .. } = call;
         // The caller's manager stops at the end of its demotion, and could never pass the answer on.
         let own = state.node(id).filter(|node| node.id == caller);
         if let Some(own) = own.filter(|node| node.spec.role == NodeRole::Worker) {

@@ -51,12 +51,20 @@ pub(super) async fn with_forecast<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let context = call.context.clone();
     let before = call.state.clone();
-    let caller = call.caller;
+    let Call { caller, credential, .. } = call;
+    let access = call.access.clone();
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
     compute_aside(move || {
         let forecast = Forecast::new(before.clone(), context.clock.now(), Arc::clone(&context.ids));
-        let call = Call { context: &context, state: &before, caller, repeated: false };
+        let call = Call {
+            context: &context,
+            state: &before,
+            caller,
+            access: &access,
+            credential,
+            repeated: false,
+        };
         work(call, forecast, &time_limit(&cancel))
     })
     .await

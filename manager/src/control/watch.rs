@@ -10,11 +10,12 @@ use crate::context::Context;
 use crate::rules::volumes::failover::with_verdict;
 use crate::store::{Entity, State, Subject, WatchItem, Watcher};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use shoal_model::access::{Access, Role};
 use shoal_model::command::ObjectKey;
 use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::network::Endpoint;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{Network, Task, Version};
+use shoal_model::{CredentialId, Network, Task, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,15 @@ const ROUND_SPACING: Duration = Duration::from_millis(20);
 impl ControlApi {
     /// The events of a watch. An error is the last item: the manager is stopping, is behind, or has no leader.
     pub fn watch(&self, request: WatchRequest) -> BoxStream<'static, Result<WatchEvent, RpcError>> {
+        self.watch_as(None, request)
+    }
+
+    /// As [`Self::watch`], for the user who has logged in with `credential`. `None` is root.
+    pub fn watch_as(
+        &self,
+        credential: Option<CredentialId>,
+        request: WatchRequest,
+    ) -> BoxStream<'static, Result<WatchEvent, RpcError>> {
         let context = self.context.clone();
         let watch = Watch {
             // Subscribing before the first view means that no change falls between the two.
@@ -42,6 +52,8 @@ impl ControlApi {
             heartbeat_at: Instant::now() + HEARTBEAT_PERIOD,
             context,
             request,
+            credential,
+            access: Arc::new(Access::stranger()),
         };
         let next = async |watch: Option<Watch>| {
             let mut watch = watch?;
@@ -59,6 +71,9 @@ impl ControlApi {
 struct Watch {
     context: Context,
     request: WatchRequest,
+    credential: Option<CredentialId>,
+    /// What the user may see. It is looked up again for each round.
+    access: Arc<Access>,
     changes: Watcher,
     leadership: tokio::sync::watch::Receiver<Leadership>,
     /// The objects of the current round are read from here.
@@ -81,6 +96,8 @@ impl Watch {
                 Some(position) => self.gather(position).await?,
             }
             self.members = self.context.consensus.members();
+            self.access = self.view.access_of(self.credential, self.context.clock.now())?;
+            self.access.require_anywhere(Role::Admin)?;
             self.in_round = true;
         }
         if std::mem::take(&mut self.must_reset) {

@@ -15,6 +15,7 @@
 //! * `conditions` stores what is wrong.
 //! * `slowdown` slows the heartbeats of a large cluster down.
 //! * `one_offs` clears away the tasks of `svc run` that have ended or were never started.
+//! * `logins` forgets identities and credentials that have expired.
 //! * [`reaper`] deletes objects that are no longer needed.
 //! * `volume_stream` sends nodes their orders about volumes when those change.
 //!
@@ -27,6 +28,7 @@ pub mod deployer;
 pub mod enforcer;
 pub(crate) mod forecast;
 mod judge;
+mod logins;
 mod one_offs;
 pub mod orchestrator;
 mod previews;
@@ -67,6 +69,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());
     loops.spawn(runner::run(context.clone(), RecordController::new(&context)).boxed());
     loops.spawn(runner::run(context.clone(), ClusterAlerts::new(&context)).boxed());
+    loops.spawn(runner::run(context.clone(), logins::LoginLoop).boxed());
     loops.spawn(volume_stream::run(context.clone()).boxed());
     let volumes = volumes::VolumeLoop::new(context.volume_feeds.clone());
     loops.spawn(runner::run(context.clone(), volumes).boxed());

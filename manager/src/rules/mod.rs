@@ -12,6 +12,7 @@
 //! * `preview` says what a stack with an expiry may have, and `preview_removal` takes it apart.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
+//! * `identities` makes, changes and expires identities and their credentials.
 //! * `judge` says whether requests speak against a version, and whether a route fails.
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
@@ -36,6 +37,7 @@ pub(crate) mod entrance;
 pub(crate) mod expansion;
 mod failure;
 pub(crate) mod guards;
+pub(crate) mod identities;
 mod ids;
 pub mod ingress_ports;
 pub(crate) mod judge;

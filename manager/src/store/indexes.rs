@@ -2,6 +2,7 @@
 
 use imbl::{OrdMap, OrdSet};
 use shoal_model::digest::Digest;
+use shoal_model::id::{CredentialId, IdentityId};
 use shoal_model::images::Need;
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::Endpoint;
@@ -111,6 +112,7 @@ pub(super) struct Indexes {
     /// What the labels for Traefik of such services define.
     pub(super) label_sources: OrdMap<ServiceId, Arc<Source>>,
     pub(super) translation: LazyTranslation,
+    pub(super) credentials_by_identity: OrdSet<(IdentityId, CredentialId)>,
 }
 
 /// The digest in the name of an image, if there is one, and the full name.

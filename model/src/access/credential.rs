@@ -24,6 +24,11 @@ impl CredentialDigest {
         Self::of("invitation", text.as_bytes())
     }
 
+    /// For the code in a link for a browser.
+    pub fn of_link(text: &str) -> Self {
+        Self::of("link", text.as_bytes())
+    }
+
     /// For a client's certificate. It proves something only after a handshake in which the client has used its key.
     pub fn of_certificate(der: &[u8]) -> Self {
         Self::of("certificate", der)
@@ -66,6 +71,8 @@ pub enum CredentialKind {
     Token,
     /// A short-lived token for a browser, or for a login through a provider.
     Session,
+    /// Good for nothing but being traded for a browser's session, once.
+    Link,
 }
 
 impl CredentialKind {
@@ -76,6 +83,7 @@ impl CredentialKind {
             Self::Certificate => "certificate",
             Self::Token => "token",
             Self::Session => "session",
+            Self::Link => "link",
         }
     }
 }
@@ -95,7 +103,7 @@ pub struct Credential {
     pub subject: Option<String>,
     /// The computer that has the certificate, as its client says.
     pub device: Option<String>,
-    /// The credential with which this session was opened. It ends with that one.
+    /// The credential with which this link or session was made. It ends with that one.
     pub parent: Option<CredentialId>,
     /// The invitation for which this certificate was traded.
     pub invitation: Option<CredentialId>,

@@ -2,6 +2,7 @@
 
 use super::credential::{CredentialKind, CredentialView};
 use super::grant::Grant;
+use super::oidc::OidcRule;
 use super::rights::Access;
 use crate::id::{CredentialId, IdentityId};
 use crate::{Meta, Timestamp};
@@ -35,6 +36,8 @@ pub enum IdentityKind {
     Person,
     /// Has one token from the start.
     Token,
+    /// Stands for everybody whose token from a provider meets the rule. Each login gets a session.
+    Oidc(OidcRule),
 }
 
 /// An identity with its credentials that have not expired.

@@ -6,6 +6,7 @@
 mod credential;
 mod grant;
 mod identity;
+pub mod oidc;
 mod pattern;
 pub mod port;
 mod rights;

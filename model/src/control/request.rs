@@ -8,7 +8,7 @@ use super::response::Response;
 use super::review::{PlannedChange, Review};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::access::{
-    CredentialDigest, CredentialView, Grant, GrantChange, IdentityKind, IdentityView, NewCredential,
+    CredentialDigest, Grant, GrantChange, IdentityKind, IdentityView, NewCredential,
 };
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
@@ -569,17 +569,14 @@ requests! {
         /// See [`crate::access::Credential::device`].
         device: String,
     } -> IdentityView;
-    /// Gives an identity a session or a certificate. A manager asks this as root, once a provider has vouched for somebody.
-    IssueCredential {
-        identity_id: IdentityId,
-        credential: NewCredential,
-    } -> CredentialView;
-    /// Gives the caller a session, which ends with the caller's own credential at the latest.
-    OpenSession {
-        digest: CredentialDigest,
-        /// `None`: the default.
-        lifetime: Option<std::time::Duration>,
-    } -> CredentialView;
+    /// Stores the code of a link with which the caller logs a browser in.
+    CreateBrowserLink(CredentialDigest) -> ();
+    /// Trades the code of a link for a session, which ends with the credential that has made the link at the latest. A
+    /// manager asks this as root, for a stranger.
+    RedeemBrowserLink {
+        link: CredentialDigest,
+        session: CredentialDigest,
+    } -> IdentityView;
     /// Removes the caller's own credential.
     LogOut -> ();
     /// Removes a credential of the identity with this name.

@@ -67,7 +67,7 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
-    let answer = api.control.control(&api.caller.name, request).await?;
+    let answer = api.control.control(api.caller.actor()?, request).await?;
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
     let mut frames: Vec<_> = answer.take(wanted).try_collect().await?;
@@ -131,6 +131,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::GetDnsRecords(_)
             | Is::ListReceivers(_)
             | Is::ListSilences(_)
+            | Is::ListIdentities(_)
             | Is::PlanRebalance(_)
             | Is::PlanDrain(_)
             | Is::PlanNodeLoss(_)
@@ -145,7 +146,11 @@ pub(crate) fn watch(
 ) -> ApiResult<BoxStream<'static, Result<WatchEvent, RpcError>>> {
     require_manager(api)?;
     let caller = api.caller.clone();
-    Ok(api.control.watch(request)?.map_ok(move |event| caller.visible(event)).boxed())
+    Ok(api
+        .control
+        .watch(caller.actor()?, request)?
+        .map_ok(move |event| caller.visible(event))
+        .boxed())
 }
 
 /// The cluster object.

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::access::Access;
+use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
 use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent, WatchRequest};
 use shoal_model::images::{Needs, SecondCopy};
@@ -171,14 +172,24 @@ pub trait LifecycleOps: Send + Sync + 'static {
 /// The way to the managers, and to the nodes.
 #[async_trait]
 pub trait ControlOps: Send + Sync + 'static {
-    /// Asks the managers on behalf of `user`, whom the store records as the author of any change. The
+    /// Asks the managers on behalf of `actor`, whom the store records as the author of any change. The
     /// request is carried out even if the future is dropped.
-    async fn control(&self, user: &str, request: ControlRequest)
-    -> Result<ControlFrames, RpcError>;
+    async fn control(
+        &self,
+        actor: Actor,
+        request: ControlRequest,
+    ) -> Result<ControlFrames, RpcError>;
 
-    /// Watches the store of this node's manager.
+    /// Looks a credential up in this manager's own copy of the store. That is cheap enough for each request.
+    fn authenticate(&self, digest: &CredentialDigest) -> Result<Authenticated, LoginRefusal>;
+
+    /// Ends once `login` no longer holds: it has expired, was removed or has lost a role, or this manager can't tell.
+    fn login_ended(&self, login: Authenticated) -> futures_util::future::BoxFuture<'static, ()>;
+
+    /// Watches the store of this node's manager, as far as `actor` may see it.
     fn watch(
         &self,
+        actor: Actor,
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError>;
 

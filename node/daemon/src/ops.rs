@@ -14,6 +14,7 @@ use shoal_api::{
 use shoal_engine::EngineHandle;
 use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_manager::nodes::image_target;
+use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
 use shoal_model::cluster::UnlockKey;
 use shoal_model::control::{ControlRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
@@ -115,14 +116,13 @@ impl LifecycleOps for Daemon {
 impl ControlOps for Daemon {
     async fn control(
         &self,
-        user: &str,
+        actor: Actor,
         request: ControlRequest,
     ) -> Result<ControlFrames, RpcError> {
         let (manager, _) = self.lifecycle.state().require_manager()?;
-        let user = user.to_owned();
         // A change of several Raft entries must not stop halfway when its client hangs up.
         let answering =
-            shoal_spawn::spawn(async move { manager.control().answer_user(user, request).await });
+            shoal_spawn::spawn(async move { manager.control().answer_user(actor, request).await });
         let answer = answering
             .await
             .map_err(|err| RpcError::new(ErrorCode::OutcomeUnknown, chain(&err)))??;
@@ -131,11 +131,30 @@ impl ControlOps for Daemon {
         })))
     }
 
+    fn authenticate(&self, digest: &CredentialDigest) -> Result<Authenticated, LoginRefusal> {
+        let manager = self.lifecycle.state().require_manager().ok();
+        manager.ok_or(LoginRefusal::OutOfTouch)?.0.control().authenticate(digest)
+    }
+
+    fn login_ended(&self, login: Authenticated) -> futures_util::future::BoxFuture<'static, ()> {
+        match self.lifecycle.state().require_manager() {
+            Ok((manager, _)) => manager.control().login_ended(login),
+            Err(_) => Box::pin(std::future::ready(())),
+        }
+    }
+
     fn watch(
         &self,
+        actor: Actor,
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError> {
-        Ok(self.lifecycle.state().require_manager()?.0.control().watch(request))
+        Ok(self
+            .lifecycle
+            .state()
+            .require_manager()?
+            .0
+            .control()
+            .watch_as(actor.credential, request))
     }
 
     fn known_nodes(&self) -> Vec<Node> {

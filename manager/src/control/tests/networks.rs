@@ -370,6 +370,7 @@ async fn a_worker_may_ask_through_another_manager_for_its_own_containers_only() 
     let forwarded = |request: ControlRequest| ForwardedRequest {
         caller: WORKER,
         user: None,
+        credential: None,
         repeated: false,
         request,
     };
@@ -397,6 +398,7 @@ async fn a_leader_that_stops_sends_who_asks_through_another_manager_to_the_next_
     let request = ForwardedRequest {
         caller: MANAGER,
         user: None,
+        credential: None,
         repeated: false,
         request: CreateService { id: ID, spec: Box::new(spec("web")) }.into(),
     };

@@ -7,6 +7,7 @@ mod cluster;
 mod condition;
 mod dns_name;
 mod entrance;
+mod identity;
 mod lease;
 mod network;
 mod node;

@@ -10,6 +10,7 @@ use shoal_api::{
     ControlFrames, ControlOps, ImageOps, InitOptions, JoinOptions, LifecycleOps, LocalNode,
     LocalState, StatusOps,
 };
+use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::request::{
     CreateNetwork, CreateService, FindNetwork, FindNode, FindService, GetNetwork, GetNode,
@@ -385,13 +386,22 @@ impl LifecycleOps for FakeCluster {
 
 #[async_trait]
 impl ControlOps for FakeCluster {
-    async fn control(&self, _: &str, request: ControlRequest) -> Result<ControlFrames, RpcError> {
+    async fn control(&self, _: Actor, request: ControlRequest) -> Result<ControlFrames, RpcError> {
         let frames = self.lock().answer(request)?;
         Ok(stream::iter(frames).map(Ok).boxed())
     }
 
+    fn authenticate(&self, _: &CredentialDigest) -> Result<Authenticated, LoginRefusal> {
+        Err(LoginRefusal::Unknown)
+    }
+
+    fn login_ended(&self, _: Authenticated) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
     fn watch(
         &self,
+        _: Actor,
         _: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError> {
         let version = Version(self.lock().version);

@@ -1,0 +1,26 @@
+//! The loop that forgets identities and credentials that have expired. The decision is [`clean_up`].
+
+use crate::rules::identities::lifecycle::clean_up;
+use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
+use crate::store::{Change, State};
+
+/// What has expired is of no use to anybody, so the periodic full pass is soon enough.
+#[derive(Debug)]
+pub(super) struct LoginLoop;
+
+impl Reconciler for LoginLoop {
+    const NAME: &'static str = "logins";
+
+    fn ignores(&self, _: &Change, _: &State) -> bool {
+        true
+    }
+
+    fn reset(&mut self, _: &State) {}
+
+    fn note(&mut self, _: &Change, _: &State) {}
+
+    fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
+        clean_up(state, now.wall)
+    }
+}

@@ -1,0 +1,1 @@
+//! Identities and credentials in a store of their own.
