@@ -163,6 +163,7 @@ object_id!(
 object_id!(ReceiverId);
 object_id!(SilenceId);
 object_id!(DnsNameId);
+object_id!(AllowanceId);
 object_id!(IdentityId);
 object_id!(
     /// An invitation, a certificate, a token or a session. It follows from the credential's digest.

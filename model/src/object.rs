@@ -35,6 +35,7 @@ macro_rules! with_object_kinds {
             Credential(id: $crate::CredentialId) = $crate::access::Credential, credential, credentials;
             Provider(id: $crate::id::ProviderId) = $crate::access::oidc::Provider, provider, providers;
             SpentToken(id: $crate::id::SpentTokenId) = $crate::access::oidc::SpentToken, spent_token, spent_tokens;
+            Allowance(id: $crate::id::AllowanceId) = $crate::access::allowance::Allowance, allowance, allowances;
         }
     };
 }
@@ -45,6 +46,7 @@ impl ObjectKey {
         match self {
             Self::Condition(kind, _) => kind.feature_level(),
             Self::Provider(..) | Self::SpentToken(..) => crate::level::V0_2,
+            Self::Allowance(..) => crate::level::V0_2,
             Self::DnsName(..) => crate::level::V0_2,
             Self::Identity(..) | Self::Credential(..) => crate::level::V0_2,
             Self::Entrance => crate::level::V0_2,

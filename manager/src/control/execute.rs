@@ -50,6 +50,8 @@ impl Context {
             ControlRequest::AddReceiver(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveReceiver(it) => it.handle(call).await?.into_frames(),
             ControlRequest::TestReceiver(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListAllowances(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ChangeAllowance(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListSilences(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AddSilence(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveSilence(it) => it.handle(call).await?.into_frames(),

@@ -5,6 +5,7 @@
 //! from a consistent view, and the store rejects them if that view is outdated. Nothing is locked.
 
 mod alert;
+mod allowance;
 mod answer;
 mod audit;
 mod builds;

@@ -6,6 +6,7 @@
 //!
 //! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
+//! * `allowance` changes what stacks are allowed beyond the list for deployers.
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
 //! * `defaults` decides when a service takes on the defaults of a route, and at which ports its tasks must listen.
 //! * `deployment` has the steps of a stack's deployment, and their order.
@@ -28,6 +29,7 @@
 //! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
 
 pub mod allocator;
+pub(crate) mod allowance;
 pub(crate) mod canary;
 pub(crate) mod crashes;
 pub(crate) mod defaults;

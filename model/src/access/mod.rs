@@ -3,6 +3,7 @@
 //! An [`Identity`] has [`Grant`]s, and is proved by a [`Credential`]. A manager looks the credential up for each request,
 //! and makes an [`Access`] of the grants. Every check of rights asks that.
 
+pub mod allowance;
 mod credential;
 mod grant;
 mod identity;

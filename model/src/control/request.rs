@@ -598,6 +598,15 @@ requests! {
     } -> ();
     /// Closes the access port, and keeps its settings.
     CloseAccessPort -> ();
+    /// What admins have allowed stacks.
+    ListAllowances -> Vec<crate::access::allowance::Allowance>;
+    /// Changes what some stacks are allowed, and returns what the admin should know about that.
+    ChangeAllowance {
+        stacks: crate::access::StackPattern,
+        /// Each replaces an entry about the same thing.
+        allow: Vec<crate::access::allowance::Allowed>,
+        disallow: Vec<crate::access::allowance::Allowed>,
+    } -> Vec<String>;
 }
 
 impl ControlRequest {

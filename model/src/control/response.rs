@@ -6,6 +6,7 @@ use super::progress::{Deployed, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
+use crate::access::allowance::Allowance;
 use crate::access::{CredentialView, IdentityView};
 use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
@@ -94,6 +95,8 @@ pub enum ControlResponse {
     Identities(Vec<IdentityView>),
     Credential(Box<CredentialView>),
     AccessPort(Box<crate::access::port::PortView>),
+    /// Part of a list of allowances.
+    Allowances(Vec<Allowance>),
 }
 
 /// A value that answers a request.
@@ -190,6 +193,7 @@ impl Response for Cluster {
 response!(BackupCredentials(Box<Credentials>));
 response!(Restores(Box<RestoreAnswer>));
 response!(Receivers(Vec<Receiver>));
+response!(Allowances(Vec<Allowance>));
 response!(Silences(Vec<Silence>));
 response!(Routes(Vec<RouteView>));
 response!(Certificates(Vec<Certificate>));

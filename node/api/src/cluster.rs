@@ -130,6 +130,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::GetEntrance(_)
             | Is::GetDnsRecords(_)
             | Is::ListReceivers(_)
+            | Is::ListAllowances(_)
             | Is::ListSilences(_)
             | Is::ListIdentities(_)
             | Is::PlanRebalance(_)

@@ -112,6 +112,62 @@ pub(crate) enum StackCommand {
     },
     /// Check Compose files, and print them as one
     Config(ConfigArgs),
+    /// Let the deployers of a stack use a path of the nodes, or something that is not the stack's
+    Allow {
+        #[command(flatten)]
+        flags: AllowedFlags,
+        /// A secret that the stack may name for those backups, and can't read
+        #[arg(long, value_name = "NAME", requires = "backup")]
+        backup_secret: Option<String>,
+        /// Name of the stack, or the beginning of names followed by *
+        #[arg(value_name = "STACK")]
+        stacks: String,
+    },
+    /// Take back what a stack was allowed; running services stay as they are
+    Disallow {
+        #[command(flatten)]
+        flags: AllowedFlags,
+        /// The name or prefix that `stack allow` was given
+        #[arg(value_name = "STACK")]
+        stacks: String,
+    },
+    /// List what stacks are allowed
+    Allowances {
+        /// Format output using a Go template, `table TEMPLATE` or `json`
+        #[arg(long)]
+        format: Option<String>,
+        /// Only what holds for the stack with this name
+        stack: Option<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub(crate) struct AllowedFlags {
+    /// Exactly this path of the nodes, as the source of a bind
+    #[arg(long, value_name = "PATH[:ro]")]
+    pub(crate) bind: Vec<String>,
+    /// A network of another stack, or of none
+    #[arg(long, value_name = "NAME")]
+    pub(crate) network: Vec<String>,
+    /// A secret of another stack, or of none
+    #[arg(long, value_name = "NAME")]
+    pub(crate) secret: Vec<String>,
+    /// A config of another stack, or of none
+    #[arg(long, value_name = "NAME")]
+    pub(crate) config: Vec<String>,
+    /// A volume that is not named after the stack, or that has a driver or options
+    #[arg(long, value_name = "NAME")]
+    pub(crate) volume: Vec<String>,
+    /// A service that the stack's routes may ask about their requests
+    #[arg(long, value_name = "SERVICE")]
+    pub(crate) forward_auth: Vec<String>,
+    /// The images of a repository, or of all whose names begin with a text followed by *
+    #[arg(long, value_name = "NAME")]
+    pub(crate) image: Vec<String>,
+    /// A repository for the backups of the stack's volumes
+    #[arg(long, value_name = "LOCATION")]
+    pub(crate) backup: Vec<String>,
 }
 
 #[derive(Debug, Args)]

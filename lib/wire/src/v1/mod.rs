@@ -7,6 +7,7 @@
 //! are RFC 3339 texts. The words of an enum are in `snake_case`. An unknown field or parameter in a request is an error.
 
 pub mod alert;
+pub mod allowance;
 pub mod audit;
 pub mod build_plan;
 pub mod certificate;

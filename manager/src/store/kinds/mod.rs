@@ -1,6 +1,7 @@
 //! One file per kind of object: its index entries, its rules, and the actions that change a part of it.
 
 mod alert;
+mod allowance;
 mod attachment;
 mod certificate;
 mod cluster;

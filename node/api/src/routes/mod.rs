@@ -2,6 +2,7 @@
 
 mod absent;
 mod alerts;
+mod allowances;
 mod archive;
 mod binds;
 mod build;
@@ -62,6 +63,7 @@ pub(crate) fn table() -> Vec<Route> {
     let modules = [
         absent::routes,
         alerts::routes,
+        allowances::routes,
         archive::routes,
         build::routes,
         build_plans::routes,

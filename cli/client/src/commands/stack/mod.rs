@@ -1,6 +1,7 @@
 //! `shoal stack …`. A stack is the objects that carry its name in Docker's label. The leader deploys it
 //! and keeps its versions.
 
+mod allowances;
 mod board;
 mod build_log;
 mod builds;
@@ -73,6 +74,15 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
         StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
         StackCommand::Rollback { to, restore_secrets, wait, stack } => {
             versions::roll_back(client, &stack, to, restore_secrets, &wait).await
+        }
+        StackCommand::Allow { flags, backup_secret, stacks } => {
+            allowances::allow(client, stacks, flags, backup_secret.as_deref()).await
+        }
+        StackCommand::Disallow { flags, stacks } => {
+            allowances::disallow(client, stacks, flags).await
+        }
+        StackCommand::Allowances { format, stack } => {
+            allowances::ls(client, stack.as_deref(), format.as_deref()).await
         }
         StackCommand::Promote(args) => decision::promote(client, &args).await,
         StackCommand::Abort(args) => decision::abort(client, &args).await,

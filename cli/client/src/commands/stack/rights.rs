@@ -6,20 +6,13 @@ use super::images;
 use crate::args::build::BuildArgs;
 use crate::spec::parse;
 use shoal_compose::Stack;
+use shoal_model::access::allowance::WayToRoot;
 use shoal_model::error::escaped;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-
-/// The usual places of the daemon's socket.
-const SOCKETS: [&str; 4] = [
-    "/run/shoal/shoal.sock",
-    "/var/run/shoal/shoal.sock",
-    "/run/docker.sock",
-    "/var/run/docker.sock",
-];
 
 /// One line for each right, below a heading; empty if there is none.
 pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> String {
@@ -81,9 +74,8 @@ fn of_mount(mut mount: Mount) -> Option<String> {
         _ => mount.volume_options.driver_config.options.remove("device")?,
     };
     let path = shoal_tree::normal(Path::new(&source));
-    let has_socket =
-        source.starts_with('/') && SOCKETS.iter().any(|it| Path::new(it).starts_with(&path));
-    let note = if has_socket { ": the daemon's socket is root on that node" } else { "" };
+    let way = WayToRoot::of_bind(&path, mount.read_only).filter(|_| source.starts_with('/'));
+    let note = way.map(|way| format!(": {way}")).unwrap_or_default();
     Some(format!("mounts {source} of its node, {access}{note}"))
 }
 
