@@ -1,0 +1,109 @@
+# shellcheck shell=bash
+# A deployer and a viewer of `shop*` at their daily work, beside a stack that is not theirs.
+. "${0%/*}/lib.sh"
+
+cat >compose.yaml <<'END'
+version: "3.8"
+services:
+  web:
+    image: busybox
+    command: sh -c 'echo started; exec httpd -f -h /data'
+    stop_signal: SIGKILL
+    environment: {KEY: hunter2, ROUND: "${ROUND:-1}"}
+    secrets: [password]
+    volumes: ["data:/data"]
+    deploy:
+      update_config: {monitor: 100ms}
+      placement: {constraints: [node.role == worker]}
+volumes: {data: {}}
+secrets:
+  password: {file: ./password}
+END
+echo sesame >password
+shoal stack deploy -d -c compose.yaml bank
+open_port
+shoal stack allow 'shop*' --image busybox
+invite dan --role deployer --stack 'shop*' --hostname shop.test
+invite vera --role viewer --stack 'shop*'
+dan() { as dan shoal "$@"; }
+vera() { as vera shoal "$@"; }
+
+has shop_web dan stack deploy --plan -c compose.yaml shop
+dan stack deploy -c compose.yaml shop
+ROUND=2 dan stack deploy -c compose.yaml shop
+dan stack rollback shop
+is 1 dan svc exec shop_web printenv ROUND
+refused "needs the role \`admin\`" dan svc exec --privileged shop_web true
+dan svc cp password shop_web:/data/index.html
+dan svc cp shop_web:/data/index.html fetched
+is sesame cat fetched
+is sesame dan svc run --volumes none shop_web cat /run/secrets/shop_password /run/secrets/password
+dan svc scale shop_web=2
+dan svc update --route-add shop.test:80 shop_web
+echo more | dan secret create --label com.docker.stack.namespace=shop shop_more -
+has hunter2 dan svc inspect shop_web
+
+# `shows TEXT COMMAND…`: both see the text and nothing of the other stack, and the viewer sees no environment.
+shows() {
+    local user
+    for user in dan vera; do
+        "$user" "${@:2}" >"$user.out" 2>&1 || { cat "$user.out" >&2; return 1; }
+        has "$1" cat "$user.out"
+        lacks bank cat "$user.out"
+    done
+    lacks hunter2 cat vera.out
+}
+shows 'Nothing is wrong' status
+shows shop_web svc ls
+shows worker1 svc ps shop_web
+shows shop_web svc inspect shop_web
+shows shop_web inspect shop_web
+shows started svc logs shop_web
+shows '' svc explain shop_web
+shows '' svc history shop_web
+shows shop stack ls
+shows shop_web.1 stack ps shop
+shows '' stack history shop
+shows started stack logs shop
+shows shop_data volume ls
+shows shop_data volume inspect shop_data
+shows shop_more secret ls
+shows shop_default network ls
+shows shop.test route ls
+shows worker1 node ls
+shows shop_web events --since 1h --until 0s
+shows shop_web events --stack shop --since 1h --until 0s
+shows shop_web top --no-stream
+soon shows shop_web usage --stack shop
+
+refused "--role deployer --stack" vera svc exec shop_web true
+refused "--role deployer --stack" vera svc scale shop_web=1
+refused 'not found' dan svc exec bank_web true
+refused "--role admin" dan ps
+
+# Events that are followed: the one of the other stack comes first, so it would be there by the time of the second.
+vera events --since 1h >followed & following=$!
+soon has shop_web cat followed
+shoal svc update -d --label-add seen=1 bank_web
+dan secret rm shop_more
+soon has 'secret remove' cat followed
+lacks bank cat followed
+shoal user rm vera
+wait $following || true
+
+# Docker's client.
+invite vic --role viewer --stack 'shop*'
+as dan docker stack deploy --resolve-image never -c compose.yaml shop2
+as dan docker stack deploy --resolve-image never -c compose.yaml shop2
+for user in dan vic; do
+    is 'shop shop2' sorted as $user docker stack ls --format '{{.Name}}'
+    is 'shop2_web shop_web' sorted as $user docker service ls --format '{{.Name}}'
+    has worker1 as $user docker stack ps shop
+    has started as $user docker service logs shop_web
+    has 'Is Manager: true' as $user docker info
+done
+refused 'shoal user grant' as vic docker stack rm shop2
+as dan docker stack rm shop2
+has 'Nothing found' as dan docker stack rm bank
+dan stack rm shop
+is bank docker stack ls --format '{{.Name}}'
