@@ -44,6 +44,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-tree", &["shoal-model"]),
     ("shoal-dockerfile", &["shoal-tree", "shoal-model"]),
     ("shoal-http", &[]),
+    ("shoal-oidc", &["shoal-http", "shoal-model"]),
     ("shoal-delta", &[]),
     ("shoal-buildkit", &["shoal-tree", "shoal-model"]),
     ("shoal-image", &["shoal-dockerfile", "shoal-http", "shoal-tree", "shoal-model"]),
@@ -111,6 +112,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "shoal-queries",
             "shoal-buildkit",
+            "shoal-oidc",
             "shoal-wire",
             "shoal-build",
             "shoal-history",

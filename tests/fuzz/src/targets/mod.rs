@@ -15,12 +15,13 @@ mod routing;
 mod tar;
 mod target;
 mod templates;
+mod tokens;
 mod traefik;
 mod websocket;
 
 pub(crate) use target::Target;
 
-pub(crate) const TARGETS: [Target; 16] = [
+pub(crate) const TARGETS: [Target; 17] = [
     codec::TARGET,
     apply::TARGET,
     tar::TARGET,
@@ -37,4 +38,5 @@ pub(crate) const TARGETS: [Target; 16] = [
     mirror::TARGET,
     traefik::TARGET,
     delta::TARGET,
+    tokens::TARGET,
 ];

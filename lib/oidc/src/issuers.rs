@@ -1,0 +1,180 @@
+//! Keeps what providers publish, so that the requests of strangers can't make a manager flood a provider.
+
+use crate::discovery::{Published, discover};
+use crate::error::{LoginError, ProviderError, TokenError};
+use crate::token::{Expected, Recipient, verify};
+use crate::web::Web;
+use parking_lot::Mutex;
+use shoal_model::access::oidc::{Provider, ProviderSpec, Purpose, VerifiedToken};
+use shoal_model::error::ReportedError;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
+
+/// Keys of this age are read again, so one that the provider has withdrawn stops counting.
+const FRESH_FOR: Duration = Duration::from_secs(300);
+/// While the provider does not answer, its keys count up to this age.
+const USABLE_FOR: Duration = Duration::from_secs(3600);
+/// The least time between two attempts to read the keys.
+const READ_PAUSE: Duration = Duration::from_secs(10);
+/// Bounds the steps of logins that one manager passes on to one provider.
+const STEPS_PER_SECOND_MAX: u32 = 20;
+
+/// The providers that this manager has had logins for.
+#[derive(Default)]
+pub struct Issuers(Mutex<Vec<Arc<Issuer>>>);
+
+impl Issuers {
+    /// The first of the cluster's `providers` that is `wanted`. Those that the cluster no longer has are forgotten.
+    pub fn find(
+        &self,
+        providers: &[Provider],
+        wanted: impl Fn(&Provider) -> bool,
+    ) -> Option<Arc<Issuer>> {
+        let mut known = self.0.lock();
+        known.retain(|issuer| providers.contains(&issuer.provider));
+        let provider = providers.iter().find(|provider| wanted(provider))?;
+        if let Some(issuer) = known.iter().find(|issuer| issuer.provider == *provider) {
+            return Some(Arc::clone(issuer));
+        }
+        let issuer = Arc::new(Issuer {
+            provider: provider.clone(),
+            web: Web::new(&provider.spec),
+            published: Mutex::new(None),
+            last_read: Arc::default(),
+            steps: Mutex::new((Instant::now(), 0)),
+        });
+        known.push(Arc::clone(&issuer));
+        Some(issuer)
+    }
+}
+
+/// One provider, with its keys and its connections.
+pub struct Issuer {
+    pub(crate) provider: Provider,
+    pub(crate) web: Web,
+    published: Mutex<Option<(Instant, Arc<Published>)>>,
+    /// Locked while the keys are read.
+    last_read: Arc<tokio::sync::Mutex<Option<Read>>>,
+    /// The start of the present second, and the steps in it.
+    steps: Mutex<(Instant, u32)>,
+}
+
+struct Read {
+    ended_at: Instant,
+    outcome: Result<Arc<Published>, ReportedError>,
+}
+
+impl Issuer {
+    /// The name that the admin has given the provider.
+    pub fn name(&self) -> &str {
+        &self.provider.spec.name
+    }
+
+    /// Checks the token that a CI job has brought.
+    ///
+    /// # Errors
+    /// The token is not good for this `audience`, or the provider's keys can't be read.
+    pub async fn verify_job(
+        self: &Arc<Self>,
+        token: &str,
+        audience: &str,
+    ) -> Result<VerifiedToken, LoginError> {
+        match self.provider.spec.purpose {
+            Purpose::Jobs(_) => self.verify(token, Recipient::Cluster { audience }).await,
+            Purpose::People(_) => Err(LoginError::OtherPurpose),
+        }
+    }
+
+    pub(crate) async fn verify(
+        self: &Arc<Self>,
+        token: &str,
+        recipient: Recipient<'_>,
+    ) -> Result<VerifiedToken, LoginError> {
+        let Provider { id, spec, .. } = &self.provider;
+        let check = |published: Arc<Published>| {
+            let now = SystemTime::now().into();
+            let expected = Expected { provider_id: *id, issuer: &spec.issuer, recipient, now };
+            verify(token, &published.keys, expected)
+        };
+        let first = check(self.published().await?);
+        if first != Err(TokenError::UnknownKey) {
+            return Ok(first?);
+        }
+        // The provider may have a new key.
+        Ok(check(self.read().await?)?)
+    }
+
+    pub(crate) async fn published(self: &Arc<Self>) -> Result<Arc<Published>, ProviderError> {
+        if let Some(published) = self.younger_than(FRESH_FOR) {
+            return Ok(published);
+        }
+        self.read().await.or_else(|err| self.younger_than(USABLE_FOR).ok_or(err))
+    }
+
+    /// Counts a request that is about to be sent for a login.
+    pub(crate) fn count_step(&self) -> Result<(), ProviderError> {
+        let mut steps = self.steps.lock();
+        if steps.0.elapsed() >= Duration::from_secs(1) {
+            *steps = (Instant::now(), 0);
+        }
+        if steps.1 >= STEPS_PER_SECOND_MAX {
+            return Err(ProviderError::Busy);
+        }
+        steps.1 += 1;
+        Ok(())
+    }
+
+    fn younger_than(&self, age: Duration) -> Option<Arc<Published>> {
+        let (read_at, published) = self.published.lock().clone()?;
+        (read_at.elapsed() < age).then_some(published)
+    }
+
+    /// Reads the keys again, or gives the outcome of an attempt that has just ended.
+    async fn read(self: &Arc<Self>) -> Result<Arc<Published>, ProviderError> {
+        let mut last = Arc::clone(&self.last_read).lock_owned().await;
+        if let Some(read) = last.as_ref().filter(|read| read.ended_at.elapsed() < READ_PAUSE) {
+            return read.outcome.clone().map_err(ProviderError::Earlier);
+        }
+        // In a task of its own, because a caller who hangs up must not undo the attempt.
+        let issuer = Arc::clone(self);
+        let reading = shoal_spawn::spawn(async move {
+            let outcome = discover(&issuer.web, &issuer.provider.spec.issuer).await;
+            let outcome = outcome.map(Arc::new).map_err(|err| ReportedError::of(&err));
+            let ended_at = Instant::now();
+            if let Ok(published) = &outcome {
+                *issuer.published.lock() = Some((ended_at, Arc::clone(published)));
+            }
+            *last = Some(Read { ended_at, outcome: outcome.clone() });
+            outcome
+        });
+        let outcome = reading.await.unwrap_or_else(|err| Err(ReportedError::of(&err)));
+        outcome.map_err(ProviderError::Earlier)
+    }
+}
+
+/// Which logins of people a provider offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Abilities {
+    pub has_browser_flow: bool,
+    pub has_device_flow: bool,
+}
+
+/// Reads what a provider publishes, before it is added.
+///
+/// # Errors
+/// No login through it could work.
+pub async fn probe(spec: &ProviderSpec) -> Result<Abilities, ProviderError> {
+    let published = discover(&Web::new(spec), &spec.issuer).await?;
+    let has_browser_flow = published.authorization.is_some();
+    let has_device_flow = published.device_authorization.is_some();
+    match spec.purpose {
+        Purpose::People(_) if published.token.is_none() => {
+            Err(ProviderError::Lacks("token_endpoint"))
+        }
+        Purpose::People(_) if !has_browser_flow && !has_device_flow => {
+            Err(ProviderError::Lacks("authorization_endpoint"))
+        }
+        Purpose::People(_) | Purpose::Jobs(_) => Ok(Abilities { has_browser_flow, has_device_flow }),
+    }
+}
