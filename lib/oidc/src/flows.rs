@@ -161,14 +161,15 @@ impl Issuer {
         self.count_step()?;
         // The library polls in a loop of its own, from the provider's first answer. Here the client does the waiting,
         // so the loop is left at its first pause, which is longer than zero only if the provider asks for that.
-        let begun: StandardDeviceAuthorizationResponse = serde_json::from_value(serde_json::json!({
-            "device_code": device_code,
-            "user_code": "",
-            "verification_uri": self.provider.spec.issuer,
-            "expires_in": DEVICE_LOGIN_MAX.as_secs(),
-            "interval": 0,
-        }))
-        .map_err(|_| LoginError::OtherFlow)?;
+        let begun: StandardDeviceAuthorizationResponse =
+            serde_json::from_value(serde_json::json!({
+                "device_code": device_code,
+                "user_code": "",
+                "verification_uri": self.provider.spec.issuer,
+                "expires_in": DEVICE_LOGIN_MAX.as_secs(),
+                "interval": 0,
+            }))
+            .map_err(|_| LoginError::OtherFlow)?;
         let (paused, mut pauses) = tokio::sync::mpsc::channel(1);
         let pause = move |length: Duration| {
             paused.try_send(length).ok();
@@ -208,8 +209,11 @@ impl Issuer {
 
     fn client(&self, published: &Published) -> Result<Client, LoginError> {
         let OauthClient { id, secret, .. } = self.registration()?;
-        let place =
-            if published.wants_secret_in_form { AuthType::RequestBody } else { AuthType::BasicAuth };
+        let place = if published.wants_secret_in_form {
+            AuthType::RequestBody
+        } else {
+            AuthType::BasicAuth
+        };
         let client = Client::new(ClientId::new(id.clone())).set_auth_type(place);
         Ok(match secret {
             Some(secret) => client.set_client_secret(ClientSecret::new(secret.0.clone())),

@@ -175,6 +175,8 @@ pub async fn probe(spec: &ProviderSpec) -> Result<Abilities, ProviderError> {
         Purpose::People(_) if !has_browser_flow && !has_device_flow => {
             Err(ProviderError::Lacks("authorization_endpoint"))
         }
-        Purpose::People(_) | Purpose::Jobs(_) => Ok(Abilities { has_browser_flow, has_device_flow }),
+        Purpose::People(_) | Purpose::Jobs(_) => {
+            Ok(Abilities { has_browser_flow, has_device_flow })
+        }
     }
 }

@@ -67,8 +67,12 @@ impl Fields {
         }
         let (usual, public) = match (self.kty.as_str(), self.crv.as_str()) {
             ("RSA", _) => (Algorithm::RS256, DecodingKey::from_rsa_components(&self.n, &self.e)),
-            ("EC", "P-256") => (Algorithm::ES256, DecodingKey::from_ec_components(&self.x, &self.y)),
-            ("EC", "P-384") => (Algorithm::ES384, DecodingKey::from_ec_components(&self.x, &self.y)),
+            ("EC", "P-256") => {
+                (Algorithm::ES256, DecodingKey::from_ec_components(&self.x, &self.y))
+            }
+            ("EC", "P-384") => {
+                (Algorithm::ES384, DecodingKey::from_ec_components(&self.x, &self.y))
+            }
             ("OKP", "Ed25519") => (Algorithm::EdDSA, DecodingKey::from_ed_components(&self.x)),
             _ => return None,
         };

@@ -299,10 +299,15 @@ mod tests {
             format!("{signed}.{}", BASE64.encode(signature))
         }
 
-        fn verify(&self, text: &str, recipient: Recipient<'_>) -> Result<VerifiedToken, TokenError> {
+        fn verify(
+            &self,
+            text: &str,
+            recipient: Recipient<'_>,
+        ) -> Result<VerifiedToken, TokenError> {
             let keys = KeySet::parse(json!({"keys": [self.public()]}).to_string().as_bytes());
             let now = Timestamp::from_seconds(NOW);
-            let expected = Expected { provider_id: ProviderId::MIN, issuer: ISSUER, recipient, now };
+            let expected =
+                Expected { provider_id: ProviderId::MIN, issuer: ISSUER, recipient, now };
             verify(text, &keys.unwrap(), expected)
         }
     }

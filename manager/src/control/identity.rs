@@ -1,8 +1,8 @@
 //! Users, tokens and their credentials. No answer holds a digest.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
 use crate::rules::identities::{credentials, lifecycle};
+use crate::rules::{Failure, providers};
 use crate::store::State;
 use shoal_model::CredentialId;
 use shoal_model::access::{Credential, CredentialView, GrantChange, IdentityKind, IdentityView};
@@ -21,7 +21,10 @@ impl Handler for ListIdentities {
 impl Handler for CreateIdentity {
     async fn handle(self, call: Call<'_>) -> Result<IdentityView, Failure> {
         let now = call.context.clock.now();
-        let decide = |state: &State| Ok((lifecycle::create(state, &self, now)?, ()));
+        let decide = |state: &State| {
+            providers::settings::check_user(state, &self, now)?;
+            Ok((lifecycle::create(state, &self, now)?, ()))
+        };
         call.context.propose_decided(call.state, decide).await?;
         written(call, &self.name)
     }

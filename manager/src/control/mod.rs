@@ -28,6 +28,7 @@ mod node;
 mod node_plan;
 mod plan;
 mod port;
+mod provider;
 mod rebalance;
 mod records;
 mod route;

@@ -53,6 +53,7 @@ pub mod port;
 pub(crate) mod preview;
 pub(crate) mod preview_removal;
 pub(crate) mod progress;
+pub(crate) mod providers;
 pub(crate) mod records;
 pub(crate) mod rollback;
 pub(crate) mod secret;

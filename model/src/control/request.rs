@@ -607,6 +607,29 @@ requests! {
         allow: Vec<crate::access::allowance::Allowed>,
         disallow: Vec<crate::access::allowance::Allowed>,
     } -> Vec<String>;
+    /// The providers of OpenID Connect, by name, without the secrets of their clients.
+    ListProviders -> Vec<crate::access::oidc::Provider>;
+    /// [`ListProviders`] with the secrets. They are for a manager's daemon, which never shows them.
+    GetLoginProviders -> Vec<crate::access::oidc::Provider>;
+    AddProvider {
+        /// The caller chooses the id, so that a repeated request adds only one provider.
+        id: crate::id::ProviderId,
+        spec: Box<crate::access::oidc::ProviderSpec>,
+        /// A provider with this name, issuer and purpose gets the other settings, and keeps its users.
+        replace: bool,
+    } -> ();
+    RemoveProvider {
+        name: String,
+        /// Its users are removed too. Otherwise it must have none.
+        force: bool,
+    } -> ();
+    /// Opens a session for the identity whose rule a token meets. A manager asks this as root, for a stranger.
+    LogInByProvider {
+        token: Box<crate::access::oidc::VerifiedToken>,
+        /// Only the identity with this name is tried.
+        user: Option<String>,
+        session: CredentialDigest,
+    } -> crate::access::oidc::ProviderLogin;
 }
 
 impl ControlRequest {

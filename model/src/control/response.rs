@@ -97,6 +97,9 @@ pub enum ControlResponse {
     AccessPort(Box<crate::access::port::PortView>),
     /// Part of a list of allowances.
     Allowances(Vec<Allowance>),
+    /// Part of a list of providers of OpenID Connect.
+    Providers(Vec<crate::access::oidc::Provider>),
+    ProviderLogin(crate::access::oidc::ProviderLogin),
 }
 
 /// A value that answers a request.
@@ -192,6 +195,8 @@ impl Response for Cluster {
 
 response!(BackupCredentials(Box<Credentials>));
 response!(Restores(Box<RestoreAnswer>));
+response!(Providers(Vec<crate::access::oidc::Provider>));
+response!(ProviderLogin(crate::access::oidc::ProviderLogin));
 response!(Receivers(Vec<Receiver>));
 response!(Allowances(Vec<Allowance>));
 response!(Silences(Vec<Silence>));

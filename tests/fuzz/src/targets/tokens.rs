@@ -68,7 +68,11 @@ fn seeds() -> Vec<Vec<u8>> {
     let keys = KeySet::parse(published(&signer(1)).as_bytes()).expect("our own keys");
     verify(&token(&signer(1), HEADER, CLAIMS), &keys, EXPECTED).expect("the seed is a good token");
     let rsa = r#"{"keys":[{"kty":"RSA","kid":"k","n":"AKs","e":"AQAB"}]}"#.to_owned();
-    let texts =
-        [format!("{HEADER}\n{CLAIMS}"), token(&signer(2), HEADER, CLAIMS), published(&signer(1)), rsa];
+    let texts = [
+        format!("{HEADER}\n{CLAIMS}"),
+        token(&signer(2), HEADER, CLAIMS),
+        published(&signer(1)),
+        rsa,
+    ];
     texts.map(String::into_bytes).into()
 }

@@ -1,0 +1,64 @@
+//! The providers of OpenID Connect, and logins through them.
+
+use super::handler::{Call, Handler};
+use crate::rules::Failure;
+use crate::rules::providers::{login, settings};
+use crate::store::State;
+use shoal_model::access::oidc::{OauthClient, Provider, ProviderLogin, Purpose};
+use shoal_model::control::request::{
+    AddProvider, GetLoginProviders, ListProviders, LogInByProvider, RemoveProvider,
+};
+
+impl Handler for ListProviders {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<Provider>, Failure> {
+        let mut all = GetLoginProviders.handle(call).await?;
+        for Provider { spec, .. } in &mut all {
+            if let Purpose::People(OauthClient { secret: Some(secret), .. }) = &mut spec.purpose {
+                secret.0.clear();
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl Handler for GetLoginProviders {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<Provider>, Failure> {
+        let mut all: Vec<_> = call.state.providers().map(|found| Provider::clone(found)).collect();
+        all.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
+        Ok(all)
+    }
+}
+
+impl Handler for AddProvider {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((Vec::from_iter(settings::add(state, &self)?), ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for RemoveProvider {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self { name, force } = self;
+        let id = match call.state.provider_by_name(&name) {
+            Some(found) => found.id,
+            None if call.repeated => return Ok(()),
+            None => return Err(Failure::not_found("provider", &name)),
+        };
+        let users = settings::users(call.state, id).count();
+        if users > 0 && !force {
+            return Err(Failure::precondition(format!(
+                "provider `{name}` has users ({users}): add `--force` to remove them too and end \
+                 their logins, or change its secret with `shoal access provider add --replace`"
+            )));
+        }
+        call.context.propose_chunks(settings::removal(call.state, id)).await
+    }
+}
+
+impl Handler for LogInByProvider {
+    async fn handle(self, call: Call<'_>) -> Result<ProviderLogin, Failure> {
+        let now = call.context.clock.now();
+        let decide = |state: &State| login::log_in(state, &self, now);
+        call.context.propose_decided(call.state, decide).await
+    }
+}
