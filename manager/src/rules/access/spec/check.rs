@@ -1,0 +1,223 @@
+//! Collects the refusals of one request, and has the rules for names and labels, which all kinds of objects share.
+
+use super::neighbours::Neighbours;
+use crate::rules::Failure;
+use crate::store::State;
+use shoal_model::access::allowance::Allowed;
+use shoal_model::access::{Access, MissingGrant, Role};
+use shoal_model::error::printable;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::{Labels, NetworkId, Service, is_named_after};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+/// The most refusals in one answer, and the most characters of each.
+const REFUSALS_MAX: usize = 20;
+const REFUSAL_CHARS_MAX: usize = 1_000;
+
+const DENIED: &str = "permission denied: ";
+
+/// Shoal and Docker's tools act on labels with these beginnings, or a later version may.
+const RESERVED_LABELS: [&str; 2] = ["com.docker.", "shoal."];
+
+/// Why specs are checked.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion<'a> {
+    /// A deployer asks for them.
+    Request(&'a Access),
+    /// A deployer has asked for them earlier, and the leader writes them now. Its grants have been checked.
+    Release,
+    /// They are stored. Only what a container can do with them counts, and not what they are called or have claimed.
+    Stored,
+}
+
+/// Checks the specs of one stack against the list. Each method adds its refusals, and [`Self::finish`] returns them all.
+pub(crate) struct Check<'a> {
+    pub(super) state: &'a State,
+    pub(super) stack: &'a str,
+    pub(super) occasion: Occasion<'a>,
+    pub(super) allowed: Vec<&'a Allowed>,
+    /// The names of the networks that the request declares, by the ids that its services use.
+    pub(super) declared_networks: BTreeMap<NetworkId, String>,
+    /// The leader drops the backups that a preview declares.
+    pub(super) is_preview: bool,
+    /// The place in the files and the object, with which each refusal begins.
+    pub(super) place: String,
+    pub(super) subject: String,
+    pub(super) refusals: Vec<String>,
+    neighbours: OnceCell<Neighbours<'a>>,
+}
+
+impl<'a> Check<'a> {
+    /// For a request of a caller that is a deployer of `stack`.
+    pub(crate) fn new(state: &'a State, access: &'a Access, stack: &'a str) -> Self {
+        Self::on(Occasion::Request(access), state, stack)
+    }
+
+    /// For specs that a deployer has asked for earlier. Host names, ports and aliases are not checked again.
+    pub(crate) fn without_claims(state: &'a State, stack: &'a str) -> Self {
+        Self::on(Occasion::Release, state, stack)
+    }
+
+    pub(super) fn on(occasion: Occasion<'a>, state: &'a State, stack: &'a str) -> Self {
+        Self {
+            state,
+            stack,
+            occasion,
+            allowed: state.allowed_to(stack).collect(),
+            declared_networks: BTreeMap::new(),
+            is_preview: state.stack_by_name(stack).is_some_and(|found| found.expiry.is_some()),
+            place: String::new(),
+            subject: String::new(),
+            refusals: Vec::new(),
+            neighbours: OnceCell::new(),
+        }
+    }
+
+    /// Says that the request creates the stack as a preview.
+    pub(crate) const fn creates_preview(&mut self) {
+        self.is_preview = true;
+    }
+
+    /// Ends the check.
+    ///
+    /// # Errors
+    /// One line for each refusal.
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        if self.refusals.is_empty() {
+            return Ok(());
+        }
+        let lines = self.refusals.join("\n");
+        Err(Failure::new(ErrorCode::PermissionDenied, format!("{DENIED}{lines}")))
+    }
+
+    pub(super) fn begin(&mut self, kind: &str, name: &str) {
+        self.subject = format!("{kind} `{name:.100}`");
+    }
+
+    pub(super) fn refuse(&mut self, field: &str, problem: impl Display) {
+        if self.refusals.len() >= REFUSALS_MAX {
+            return;
+        }
+        let line = format!("{}{}: `{field}`: {problem}", self.place, self.subject);
+        let line = printable(&line, REFUSAL_CHARS_MAX);
+        if !self.refusals.contains(&line) {
+            self.refusals.push(line);
+        }
+    }
+
+    /// Refuses what no grant and no allowance opens. `what` completes "only an admin can".
+    pub(super) fn admins_only(&mut self, is_set: bool, field: &str, what: impl Display) {
+        if is_set {
+            self.refuse(field, format_args!("only an admin can {what}"));
+        }
+    }
+
+    /// Refuses what the stack is not allowed, and names the command that allows it.
+    pub(super) fn require_allowed(&mut self, entry: &Allowed, field: &str, problem: impl Display) {
+        if !self.allowed.contains(&entry) {
+            let stack = self.stack;
+            let hint = format!("an admin can run `shoal stack allow {stack} {entry}`");
+            self.refuse(field, format_args!("{problem}: {hint}"));
+        }
+    }
+
+    pub(super) fn require_grant(&mut self, field: &str, granted: Result<(), MissingGrant>) {
+        if let Err(missing) = granted {
+            self.refuse(field, missing.to_string().trim_start_matches(DENIED));
+        }
+    }
+
+    pub(super) const fn caller(&self) -> Option<&'a Access> {
+        match self.occasion {
+            Occasion::Request(access) => Some(access),
+            Occasion::Release | Occasion::Stored => None,
+        }
+    }
+
+    pub(super) const fn is_stored(&self) -> bool {
+        matches!(self.occasion, Occasion::Stored)
+    }
+
+    pub(super) fn is_own(&self, stack: Option<&str>) -> bool {
+        stack == Some(self.stack)
+    }
+
+    /// Whether the objects of `stack` are not the caller's to change.
+    pub(super) fn is_foreign(&self, stack: Option<&str>) -> bool {
+        let deploys = |access: &Access| access.role_in(stack) >= Some(Role::Deployer);
+        !self.is_own(stack) && !self.caller().is_some_and(deploys)
+    }
+
+    /// The stack's service of this name.
+    pub(super) fn own_service(&self, name: &str) -> Option<&'a Service> {
+        let found = self.state.service_by_name(name).map(|service| &**service);
+        found.filter(|service| self.is_own(service.stack()))
+    }
+
+    pub(super) fn neighbours(&self) -> &Neighbours<'a> {
+        let is_foreign = |service: &Service| self.is_foreign(service.stack());
+        self.neighbours.get_or_init(|| Neighbours::of(self.state, self.stack, is_foreign))
+    }
+
+    /// Whether a new object of the stack may have this name.
+    pub(super) fn is_own_name(&self, name: &str) -> bool {
+        is_named_after(name, self.stack) && !self.neighbours().is_of_longer_stack(name)
+    }
+
+    /// Whether the name leads to an object of the stack, now or once that is created. `holder` has the stack of the
+    /// object that has the name now.
+    pub(super) fn is_own_object(&self, name: &str, holder: Option<Option<&str>>) -> bool {
+        holder.map_or_else(|| self.is_own_name(name), |stack| self.is_own(stack))
+    }
+
+    /// Checks the name of an object that is created or changed.
+    pub(super) fn name(&mut self, name: &str, holder: Option<Option<&str>>) {
+        if self.is_stored() || self.is_own_object(name, holder) {
+            return;
+        }
+        let stack = self.stack;
+        if is_named_after(name, stack) {
+            self.refuse("Name", "the name belongs to another stack: choose another");
+        } else {
+            self.refuse("Name", format_args!("a deployer's names must begin with `{stack}_`"));
+        }
+    }
+
+    /// Checks that the labels ask for this stack.
+    pub(super) fn stack_label(&mut self, labels: &Labels) {
+        if !self.is_stored() && !labels.contains_key(STACK_LABEL) {
+            let stack = self.stack;
+            self.refuse("Labels", format_args!("add the label `{STACK_LABEL}={stack}`"));
+        }
+    }
+
+    /// Refuses the reserved labels other than the `harmless` ones, unless the object `has` them already.
+    pub(super) fn labels(
+        &mut self,
+        field: &str,
+        labels: &Labels,
+        has: Option<&Labels>,
+        harmless: &[&str],
+    ) {
+        if self.is_stored() {
+            return;
+        }
+        let stack = self.stack;
+        for (key, value) in labels {
+            if key == STACK_LABEL {
+                if value != stack {
+                    self.refuse(field, format_args!("`{STACK_LABEL}` must be `{stack}`"));
+                }
+                continue;
+            }
+            let lower = key.to_ascii_lowercase();
+            let is_new = has.and_then(|has| has.get(key)) != Some(value);
+            let is_reserved = RESERVED_LABELS.iter().any(|start| lower.starts_with(start))
+                && !harmless.contains(&key.as_str());
+            self.admins_only(is_new && is_reserved, field, format_args!("set the label `{key}`"));
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Networks, and the names that a service answers to in them.
+
+use super::check::Check;
+use shoal_model::access::allowance::Allowed;
+use shoal_model::network::{LocalAttachment, NetworkAttachment};
+use shoal_model::spec::NodeNetwork;
+use shoal_model::stack::StackNetwork;
+use shoal_model::{Labels, NetworkId, NetworkSpec, ServiceSpec, TaskSpec};
+
+const FIELD: &str = "Networks";
+
+/// The options that an overlay acts on.
+const OPTIONS: [&str; 3] = ["com.docker.network.driver.mtu", "encrypted", "mtu"];
+
+impl Check<'_> {
+    /// Checks a network that is created. The services that are checked after it may use its `id`.
+    pub(crate) fn network(&mut self, id: NetworkId, spec: &NetworkSpec) {
+        self.declare_network(id, &spec.name);
+        let stored = self.state.network_by_name(&spec.name);
+        self.name(&spec.name, stored.map(|stored| stored.stack()));
+        self.network_settings(spec);
+    }
+
+    pub(super) fn stack_network(&mut self, declared: &StackNetwork) {
+        let StackNetwork { id, spec, is_external } = declared;
+        let stored = self.state.network_by_name(&spec.name);
+        let is_lent =
+            stored.is_some() && self.allowed.contains(&&Allowed::Network(spec.name.clone()));
+        if *is_external || self.is_stored() {
+            self.declare_network(*id, &spec.name);
+            self.used_network("Name", &spec.name);
+        } else if is_lent {
+            // It is shared by its name. If it is removed meanwhile, the deployment creates it from this spec.
+            self.declare_network(*id, &spec.name);
+            self.network_settings(spec);
+        } else {
+            self.network(*id, spec);
+        }
+    }
+
+    /// Checks which networks the tasks are in.
+    pub(super) fn task_networks(&mut self, task: &TaskSpec) {
+        match task.node_network {
+            Some(own @ (NodeNetwork::Host | NodeNetwork::Bridge)) => {
+                let what = format_args!("use the network `{}` of a node", own.as_str());
+                self.admins_only(true, FIELD, what);
+            }
+            None if task.networks.is_empty() && task.local_networks.is_empty() => self.refuse(
+                FIELD,
+                "a service without a network shares its node's bridge with strangers: give it one of the stack",
+            ),
+            None => {}
+        }
+        let mut has_options = task.network_options.values().any(|options| !options.is_empty());
+        for NetworkAttachment { network_id, aliases: _ } in &task.networks {
+            self.attachment(*network_id);
+        }
+        // Validation compares the name and the definition with those of the stored network.
+        for LocalAttachment { network_id, options, name: _, definition: _, aliases: _ } in
+            &task.local_networks
+        {
+            self.attachment(*network_id);
+            has_options |= !options.is_empty();
+        }
+        self.admins_only(has_options, FIELD, "set options of a task's interface");
+    }
+
+    /// Where the services of others listen, a name must not draw the traffic that is meant for them, or for the internet.
+    pub(super) fn names_in_networks(&mut self, spec: &ServiceSpec) {
+        if self.caller().is_none() {
+            return;
+        }
+        let stored = self.own_service(&spec.name).map(|service| &service.spec.task);
+        let hostname = &spec.task.container.hostname;
+        for (id, aliases) in attachments(&spec.task) {
+            let declared = self.declared_networks.get(&id);
+            let found = declared.and_then(|name| self.state.network_by_name(name));
+            let Some(network) = found.or(self.state.network(id)) else {
+                continue;
+            };
+            let is_shared = !self.is_own(network.stack())
+                || self.neighbours().names_in.contains_key(&network.id);
+            if !is_shared || !self.may_use_network(&network.spec.name) {
+                continue;
+            }
+            let held =
+                stored.and_then(|task| attachments(task).find(|(other, _)| *other == network.id));
+            let is_new = |name: &&String| {
+                held.is_none_or(|(_, had)| **name != spec.name && !had.contains(name))
+            };
+            for name in aliases.iter().chain([&spec.name]).filter(is_new) {
+                self.shared_name(network.id, &network.spec.name, name, &spec.name);
+            }
+            let had_hostname =
+                held.and(stored).is_some_and(|task| task.container.hostname == *hostname);
+            if hostname.contains(['.', '{']) && !had_hostname {
+                let name = &network.spec.name;
+                let problem = format_args!(
+                    "network `{name}` is shared: use a host name without a dot or a placeholder"
+                );
+                self.refuse("Hostname", problem);
+            }
+        }
+    }
+
+    fn shared_name(&mut self, id: NetworkId, network: &str, name: &str, service: &str) {
+        let stack = self.stack;
+        let short = service.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_'));
+        let is_own = name == service || Some(name) == short || self.is_own_name(name);
+        let taken = self.neighbours().names_in.get(&id);
+        let problem = if taken.is_some_and(|taken| taken.contains(&name.to_ascii_lowercase())) {
+            format!("another stack answers to `{name}` in network `{network}`: choose another name")
+        } else if !is_own || name.contains('.') {
+            format!(
+                "network `{network}` is shared, so the alias `{name}` must begin with `{stack}_`, and have no dot"
+            )
+        } else {
+            return;
+        };
+        self.refuse("Networks.Aliases", problem);
+    }
+
+    /// A deployment finds a network by the first declaration of its id.
+    fn declare_network(&mut self, id: NetworkId, name: &str) {
+        self.begin("network", name);
+        self.declared_networks.entry(id).or_insert_with(|| name.to_owned());
+    }
+
+    fn network_settings(&mut self, spec: &NetworkSpec) {
+        // Only admins make the plain containers that `attachable` lets in.
+        let NetworkSpec {
+            name,
+            labels,
+            ingress,
+            ipam,
+            options,
+            local,
+            attachable: _,
+            internal: _,
+            ipv6: _,
+            mtu: _,
+        } = spec;
+        let stored = self.state.network_by_name(name).filter(|stored| self.is_own(stored.stack()));
+        let has = stored.map(|stored| &stored.spec);
+        self.stack_label(labels);
+        self.labels("Labels", labels, has.map(|has| &has.labels), &[]);
+        self.admins_only(*ingress, "Ingress", "create the network of published ports");
+        let is_new = local.is_some() && has.is_none_or(|has| has.local != *local);
+        self.admins_only(is_new, "Driver", "create a network of the nodes: use `overlay`");
+        let is_new = !ipam.is_empty() && has.is_none_or(|has| has.ipam != *ipam);
+        self.admins_only(is_new, "IPAM.Config", "choose a subnet: leave it out");
+        self.network_options(options, has.map(|has| &has.options));
+    }
+
+    fn network_options(&mut self, options: &Labels, has: Option<&Labels>) {
+        for (key, value) in options.iter().filter(|(key, _)| !OPTIONS.contains(&key.as_str())) {
+            let is_new = has.and_then(|has| has.get(key)) != Some(value);
+            self.admins_only(is_new, "Options", format_args!("set the option `{key}`"));
+        }
+    }
+
+    fn attachment(&mut self, id: NetworkId) {
+        let stored = self.state.network(id);
+        // The name of a declaration has been checked, but its id counts for as long as no network has that name.
+        let is_usable = match stored {
+            Some(stored) => self.may_use_network(&stored.spec.name),
+            None => self.is_stored() || self.declared_networks.contains_key(&id),
+        };
+        if is_usable {
+            return;
+        }
+        match stored.filter(|stored| self.caller().is_none_or(|access| access.sees(stored.stack())))
+        {
+            Some(stored) => self.used_network(FIELD, &stored.spec.name),
+            None => {
+                let stack = self.stack;
+                let hint = format!("an admin can run `shoal stack allow {stack} --network NAME`");
+                self.refuse(FIELD, format_args!("the stack has no network `{id}`: {hint}"));
+            }
+        }
+    }
+
+    fn used_network(&mut self, field: &str, name: &str) {
+        if !self.may_use_network(name) {
+            let problem = format!("network `{name}` is not an overlay network of the stack");
+            self.require_allowed(&Allowed::Network(name.to_owned()), field, problem);
+        }
+    }
+
+    /// A network of the nodes can lead into their LAN, so it needs an allowance even if an admin made it for the stack.
+    fn may_use_network(&self, name: &str) -> bool {
+        let stored = self.state.network_by_name(name);
+        let is_overlay = stored.is_none_or(|stored| stored.spec.local.is_none());
+        (is_overlay && self.is_own_object(name, stored.map(|stored| stored.stack())))
+            || self.allowed.contains(&&Allowed::Network(name.to_owned()))
+    }
+}
+
+fn attachments(task: &TaskSpec) -> impl Iterator<Item = (NetworkId, &Vec<String>)> {
+    let overlays = task.networks.iter().map(|network| (network.network_id, &network.aliases));
+    overlays.chain(task.local_networks.iter().map(|network| (network.network_id, &network.aliases)))
+}

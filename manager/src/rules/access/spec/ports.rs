@@ -1,0 +1,80 @@
+//! Published ports: only those of a grant, or those that the stack has already.
+
+use super::check::Check;
+use shoal_model::access::Access;
+use shoal_model::spec::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
+
+const FIELD: &str = "EndpointSpec.Ports";
+
+/// The proxies listen here for the routes of all stacks.
+const ROUTE_PORTS: [u16; 2] = [80, 443];
+
+impl Check<'_> {
+    pub(super) fn endpoint(&mut self, endpoint: &EndpointSpec, service: &str) {
+        let EndpointSpec {
+            ports,
+            mode: EndpointMode::Vip | EndpointMode::DnsRoundRobin,
+            sticky_s: _,
+        } = endpoint;
+        let Some(access) = self.caller() else { return };
+        // Each port that was chosen for the service stands for one in the spec.
+        let mut chosen: Vec<_> = self
+            .own_service(service)
+            .into_iter()
+            .flat_map(|own| &own.spec.endpoint.ports)
+            .collect();
+        for port in ports {
+            if port.published != 0 {
+                self.port(access, port);
+            } else if let Some(place) = chosen.iter().position(|had| *had == port) {
+                chosen.swap_remove(place);
+            } else {
+                let target = port.target;
+                let problem = format_args!(
+                    "port {target} has no published number: choose one that you are granted"
+                );
+                self.refuse(FIELD, problem);
+            }
+        }
+    }
+
+    fn port(&mut self, access: &Access, port: &PortConfig) {
+        let PortConfig {
+            protocol: protocol @ (Protocol::Tcp | Protocol::Udp),
+            mode: mode @ (PublishMode::Ingress | PublishMode::Host),
+            published,
+            addrs,
+            allow,
+            name: _,
+            target: _,
+        } = port;
+        let is_same = |had: &PortConfig| {
+            (had.protocol, had.published, had.mode) == (*protocol, *published, *mode)
+                && (&had.addrs, &had.allow) == (addrs, allow)
+        };
+        let publishers: Vec<_> = self.state.port_publishers(*protocol, *published).collect();
+        if publishers.iter().any(|own| self.is_own(own.stack()) && own.ports.iter().any(is_same)) {
+            return;
+        }
+        let granted = access.require_port(self.stack, *protocol, *published);
+        if ROUTE_PORTS.contains(published) {
+            let what =
+                format_args!("publish port {published}, which serves all routes: use a route");
+            self.admins_only(true, FIELD, what);
+        } else if granted.is_err() {
+            self.require_grant(FIELD, granted);
+        } else if self.is_port_of_nodes(*published) {
+            self.refuse(FIELD, format_args!("the nodes use port {published}: choose another"));
+        } else if publishers.iter().any(|other| self.is_foreign(other.stack())) {
+            self.refuse(FIELD, format_args!("another stack has port {published}: choose another"));
+        }
+    }
+
+    fn is_port_of_nodes(&self, number: u16) -> bool {
+        self.state.nodes().filter_map(|node| node.description.as_ref()).any(|node| {
+            let mut calls = node.control_addr.iter().chain(&node.bulk_addr);
+            calls.any(|address| address.port() == number)
+                || node.wireguard.as_ref().is_some_and(|mesh| mesh.port == number)
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! Secrets and configs. A template reads only the files of its own task, so it needs no rule of its own.
+
+use super::check::Check;
+use shoal_model::access::allowance::Allowed;
+use shoal_model::certificate::SECRET_LABEL;
+use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
+use shoal_model::stack::{SecretData, StackSecret};
+use shoal_model::{Secret, SecretId};
+
+impl Check<'_> {
+    /// Checks a secret or config that is created, changed or removed.
+    pub(crate) fn secret(&mut self, spec: &SecretSpec) {
+        let SecretSpec { kind, name, labels, on_change, templated: _ } = spec;
+        // A signal goes to the tasks that use it.
+        let (OnChange::Restart | OnChange::Signal(_) | OnChange::Nothing) = on_change;
+        self.begin(kind.as_str(), name);
+        let stored = self.state.secret_by_name(*kind, name);
+        self.name(name, stored.map(Secret::stack));
+        let own = stored.filter(|stored| self.is_own(stored.stack()));
+        if own.is_none() {
+            self.stack_label(labels);
+        }
+        self.labels("Labels", labels, own.map(|own| &own.spec.labels), &[]);
+        let what = "change it, because the cluster itself uses it";
+        self.admins_only(self.serves_cluster(*kind, name), "Name", what);
+        // That service may have more rights, and do what its config says.
+        let is_lent = own.is_some_and(|own| {
+            self.state.secret_users(own.id).any(|user| self.is_foreign(user.stack()))
+        });
+        self.admins_only(is_lent, "Name", "change it, because another stack uses it");
+    }
+
+    pub(super) fn stack_secret(&mut self, declared: &StackSecret) {
+        let StackSecret { spec, data } = declared;
+        self.begin(spec.kind.as_str(), &spec.name);
+        let stored = self.state.secret_by_name(spec.kind, &spec.name);
+        let own = stored.filter(|stored| self.is_own(stored.stack()) && stored.spec == *spec);
+        let is_unchanged = match data {
+            SecretData::External => return self.used_secret("Name", spec.kind, &spec.name),
+            SecretData::New(data) => own.is_some_and(|own| own.newest.data == *data),
+            SecretData::Unknown => own.is_some(),
+            SecretData::Written { id, revision } => {
+                // A rollback copies the data from there.
+                self.secret_id("Data", *id, spec.kind, &spec.name);
+                own.is_some_and(|own| (own.id, own.newest.number) == (*id, *revision))
+            }
+        };
+        if !is_unchanged && !self.is_stored() {
+            self.secret(spec);
+        }
+    }
+
+    pub(super) fn secret_ref(&mut self, used: &SecretRef) {
+        // The rest says where the container finds it.
+        let SecretRef {
+            kind,
+            id,
+            name,
+            target: _,
+            uid: _,
+            gid: _,
+            mode: _,
+            revision: _,
+            is_variable: _,
+        } = used;
+        let field = match kind {
+            SecretKind::Secret => "Secrets",
+            SecretKind::Config => "Configs",
+        };
+        self.used_secret(field, *kind, name);
+        self.secret_id(field, *id, *kind, name);
+    }
+
+    pub(super) fn used_secret(&mut self, field: &str, kind: SecretKind, name: &str) {
+        if !self.may_use_secret(kind, name) {
+            let problem = format!("{kind} `{name}` is not the stack's to use");
+            self.require_allowed(&entry(kind, name), field, problem);
+        }
+    }
+
+    pub(super) fn may_use_secret(&self, kind: SecretKind, name: &str) -> bool {
+        let holder = self.state.secret_by_name(kind, name).map(Secret::stack);
+        (self.is_own_object(name, holder) && !self.serves_cluster(kind, name))
+            || self.allowed.contains(&&entry(kind, name))
+    }
+
+    /// An id must not lead to another secret than the name beside it.
+    fn secret_id(&mut self, field: &str, id: SecretId, kind: SecretKind, name: &str) {
+        let found = self.state.secret(id);
+        if found.is_some_and(|found| found.spec.kind != kind || found.spec.name != name) {
+            self.refuse(field, format_args!("`{id}` is not the id of {kind} `{name}`"));
+        }
+    }
+
+    /// Whether the cluster's own settings name it, or it is the certificate of some site.
+    fn serves_cluster(&self, kind: SecretKind, name: &str) -> bool {
+        let state = self.state;
+        let cluster = state.cluster();
+        match kind {
+            SecretKind::Config => cluster.is_some_and(|cluster| {
+                cluster.spec.traefik.configs.iter().any(|file| file == name)
+            }),
+            SecretKind::Secret => {
+                let backup = cluster.and_then(|cluster| cluster.backup_policy.as_ref());
+                let has_duty = |secret: &Secret| {
+                    secret.spec.labels.contains_key(SECRET_LABEL)
+                        || state.floating_secret_user(secret).is_some()
+                };
+                backup.is_some_and(|policy| policy.repository.secret == name)
+                    || state
+                        .issuers()
+                        .is_some_and(|all| all.settings.secrets().any(|used| used == name))
+                    || state.secret_by_name(kind, name).is_some_and(has_duty)
+            }
+        }
+    }
+}
+
+fn entry(kind: SecretKind, name: &str) -> Allowed {
+    match kind {
+        SecretKind::Secret => Allowed::Secret(name.to_owned()),
+        SecretKind::Config => Allowed::Config(name.to_owned()),
+    }
+}

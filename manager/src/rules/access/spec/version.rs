@@ -1,0 +1,30 @@
+//! All that one version of a stack declares.
+
+use super::check::Check;
+use shoal_model::stack::{Content, Dependency, Item, StackService};
+
+impl Check<'_> {
+    /// Checks the items of a whole version, in whichever order they are.
+    pub(crate) fn items<'i>(&mut self, items: impl Iterator<Item = &'i Item>) {
+        let mut items: Vec<_> = items.collect();
+        items.sort_by_key(|item| item.service().is_some());
+        for Item { place, content } in items {
+            self.place = if place.is_empty() { String::new() } else { format!("{place:.200}: ") };
+            match content {
+                Content::Network(network) => self.stack_network(network),
+                Content::Secret(secret) => self.stack_secret(secret),
+                Content::Service(service) => {
+                    let StackService { spec, dependencies, keeps_replicas: _ } = &**service;
+                    // The commit refuses a dependency that is not a service of the same version.
+                    let (None
+                    | Some(Dependency { service: _, condition: _, required: _, restart: _ })) =
+                        dependencies.first();
+                    self.service(spec);
+                }
+                // The leader only keeps these texts. A disabled service is one that is not pruned.
+                Content::File(_) | Content::BuildLog(_) | Content::Disabled(_) => {}
+            }
+        }
+        self.place.clear();
+    }
+}

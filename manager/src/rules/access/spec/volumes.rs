@@ -1,0 +1,155 @@
+//! Volumes and their backups.
+//!
+//! A mount takes whichever volume has its name on the node, also one that the cluster does not know. So here the name
+//! always counts, and not only the stack of the volumes that exist.
+
+use super::check::Check;
+use super::neighbours::with_service_name;
+use shoal_model::access::allowance::Allowed;
+use shoal_model::is_named_after;
+use shoal_model::secret::SecretKind;
+use shoal_model::volume::place::Place;
+use shoal_model::volume::{
+    BackupPolicy, CopyPolicy, Repository, Retention, Snapshots, VolumePolicy,
+};
+
+impl Check<'_> {
+    /// Checks the name of a volume that is created, or whose backups are read.
+    pub(crate) fn volume(&mut self, name: &str) {
+        self.begin("volume", name);
+        self.managed_volume("Name", name);
+    }
+
+    /// Checks the new settings of a volume.
+    pub(crate) fn volume_policy(&mut self, name: &str, policy: &VolumePolicy) {
+        self.volume(name);
+        self.policy(name, policy);
+    }
+
+    /// Checks a repository from which the backups of a volume are read.
+    pub(crate) fn repository(&mut self, volume: &str, repository: &Repository) {
+        self.volume(volume);
+        self.backup_place(volume, repository);
+    }
+
+    /// Checks what `service` declares for a volume that it mounts.
+    pub(super) fn declared_policy(&mut self, name: &str, service: &str, policy: &VolumePolicy) {
+        if !self.is_stored() {
+            let name = with_service_name(name, service);
+            self.managed_volume("Volumes", &name);
+            self.policy(&name, policy);
+        }
+    }
+
+    pub(super) fn mounted_volume(&mut self, name: &str, service: &str) {
+        let name = with_service_name(name, service);
+        if self.is_own_volume(&name) {
+            return;
+        }
+        let problem = self.volume_problem(&name);
+        if name.contains("{{") {
+            self.refuse("Mounts", problem);
+        } else {
+            self.require_allowed(&Allowed::Volume(name), "Mounts", problem);
+        }
+    }
+
+    /// Another stack's volume may be mounted if that is allowed, but never backed up or restored.
+    fn managed_volume(&mut self, field: &str, name: &str) {
+        let is_adopted = || {
+            let mut namesakes = self.state.volumes().filter(|volume| volume.name == name);
+            self.allowed.contains(&&Allowed::Volume(name.to_owned()))
+                && self.neighbours().own_volumes.contains(name)
+                && namesakes.all(|volume| self.is_own(volume.stack()))
+        };
+        if !self.is_own_volume(name) && !is_adopted() {
+            self.refuse(field, self.volume_problem(name));
+        }
+    }
+
+    /// Whether every volume that the name can stand for is a plain one of the stack.
+    fn is_own_volume(&self, name: &str) -> bool {
+        let neighbours = self.neighbours();
+        if let Some((start, _)) = name.split_once("{{") {
+            return is_named_after(start, self.stack) && !neighbours.has_foreign_volume_from(start);
+        }
+        let is_free = || self.is_own_name(name) && !neighbours.is_mounted(name);
+        is_named_after(name, self.stack)
+            && !neighbours.closed_volumes.contains(name)
+            && (neighbours.own_volumes.contains(name) || is_free())
+    }
+
+    fn volume_problem(&self, name: &str) -> String {
+        let stack = self.stack;
+        if !is_named_after(name, stack) {
+            format!("the name of volume `{name}` does not begin with `{stack}_`")
+        } else if name.contains("{{") {
+            format!(
+                "`{name}` could name a volume that is not the stack's: write more of the name before the placeholder"
+            )
+        } else {
+            format!("volume `{name}` is not the stack's, or has a driver or options")
+        }
+    }
+
+    fn policy(&mut self, volume: &str, policy: &VolumePolicy) {
+        // Copies and snapshots stay in the data roots of the cluster's nodes.
+        let VolumePolicy { backup, copies, snapshots, apart: _, one_writer: _, off: _ } = policy;
+        let (Snapshots::Unset | Snapshots::Off | Snapshots::On { size_bytes: _ }) = snapshots;
+        let (None
+        | Some(CopyPolicy {
+            count: _,
+            every: _,
+            size_bytes: _,
+            bytes_per_second_max: _,
+            failover_within: _,
+        })) = copies;
+        let Some(backup) = backup.as_ref().filter(|_| !self.is_preview) else { return };
+        let BackupPolicy {
+            repository,
+            before,
+            after,
+            verify,
+            // These concern only the volume's own backups.
+            keep:
+                Retention { last: _, hourly: _, daily: _, weekly: _, monthly: _, yearly: _, all_for: _ },
+            schedule: _,
+            pause_max: _,
+            verify_every: _,
+            check_every: _,
+            size_bytes_min: _,
+        } = backup;
+        self.backup_place(volume, repository);
+        // The commands run in any task that mounts the volume.
+        let has_command = before.is_some() || after.is_some() || verify.is_some();
+        let what = "give commands to the backups of a volume that another stack mounts too";
+        self.admins_only(has_command && self.neighbours().is_mounted(volume), "Backup", what);
+    }
+
+    /// A node's daemon writes to the location as root, or connects to it with the secret.
+    fn backup_place(&mut self, volume: &str, repository: &Repository) {
+        let Repository { location, secret } = repository;
+        let has_it = |policy: &VolumePolicy| {
+            policy.backup.as_ref().is_some_and(|backup| backup.repository == *repository)
+        };
+        let mut own = self.state.volumes().filter(|found| found.name == volume);
+        if own.any(|found| self.is_own(found.stack()) && has_it(&found.policy)) {
+            return;
+        }
+        if let Err(why) = Place::parse(location) {
+            return self.refuse("Backup.To", why);
+        }
+        let can_read = self.may_use_secret(SecretKind::Secret, secret);
+        let is_allowed = self.allowed.iter().any(|entry| {
+            matches!(entry, Allowed::Backup { location: allowed, secret: lent }
+                if allowed == location && (can_read || lent.as_ref() == Some(secret)))
+        });
+        if !is_allowed {
+            let problem =
+                format!("the stack may not have backups in `{location}` with secret `{secret}`");
+            let secret = (!can_read).then(|| secret.clone());
+            let entry = Allowed::Backup { location: location.clone(), secret };
+            self.require_allowed(&entry, "Backup.To", problem);
+        }
+    }
+}
