@@ -5,6 +5,7 @@ use crate::consensus::{Consensus, ProposeError, WallClock};
 use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
 use crate::providers::Providers;
+use crate::rules::access::Gate;
 use crate::rules::ingress_ports::Standings;
 use crate::rules::{Failure, IdSource};
 use crate::store::{State, Store};
@@ -53,6 +54,8 @@ pub struct Context {
     pub turns: Arc<RwLock<()>>,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
     pub author: Option<Arc<Author>>,
+    /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals has to pass it.
+    pub gate: Option<Arc<Gate>>,
     /// Ends the background work of the holder.
     pub cancel: CancellationToken,
 }
@@ -80,6 +83,7 @@ impl Context {
             budgets: Budgets::default(),
             turns: Arc::default(),
             author: None,
+            gate: None,
             cancel: CancellationToken::new(),
         }
     }
@@ -91,6 +95,9 @@ impl Context {
     }
 
     pub(crate) async fn propose(&self, actions: Vec<StoreAction>) -> Result<(), Failure> {
+        if let Some(gate) = &self.gate {
+            gate.admit_writes(&self.store.view(), &actions)?;
+        }
         self.consensus.propose_as(self.author.clone(), actions).await?;
         Ok(())
     }
@@ -102,7 +109,9 @@ impl Context {
         decide: impl Fn(&State) -> Result<(Vec<StoreAction>, T), Failure> + Send + Sync,
     ) -> Result<T, Failure> {
         let attempt = async |state: &State| {
+            self.gate.iter().try_for_each(|gate| gate.readmit(state))?;
             let (actions, answer) = decide(state)?;
+            self.gate.iter().try_for_each(|gate| gate.admit_writes(state, &actions))?;
             if actions.is_empty() {
                 return Ok::<_, Failure>(Ok(answer));
             }

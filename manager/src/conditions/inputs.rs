@@ -6,9 +6,8 @@ use crate::rules::judge::Alarms;
 use crate::store::State;
 use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
 use shoal_model::error::printable;
-use shoal_model::netstate::STACK_LABEL;
 use shoal_model::task::Refusal;
-use shoal_model::{Labels, NodeId, Timestamp};
+use shoal_model::{NodeId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -68,8 +67,7 @@ pub(super) struct About {
 }
 
 impl Inputs<'_> {
-    pub(super) fn about(&self, subject: Subject, name: &str, labels: Option<&Labels>) -> About {
-        let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
+    pub(super) fn about(&self, subject: Subject, name: &str, stack: Option<&str>) -> About {
         let stack = stack.map(|stack| printable(stack, NAME_CHARS_MAX));
         About { subject, name: name.to_owned(), stack, now: self.now }
     }

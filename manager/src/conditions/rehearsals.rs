@@ -26,7 +26,7 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Option<Finding> {
             due.format("%F %R UTC")
         )
     };
-    let about = inputs.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
+    let about = inputs.about(Subject::Volume(volume.id), &volume.name, volume.stack());
     // A name is unique only on its node.
     let is_unique =
         inputs.state.volumes().all(|other| other.name != volume.name || other.id == volume.id);

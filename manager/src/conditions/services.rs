@@ -19,7 +19,7 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         return Vec::new();
     }
     let spec = &service.spec;
-    let about = inputs.about(Subject::Service(service.id), &spec.name, Some(&spec.labels));
+    let about = inputs.about(Subject::Service(service.id), &spec.name, service.stack());
     let places = places(inputs.state, service);
     let crashes = Crashes::of(inputs.state, service, inputs.now);
     let mut found = vec![

@@ -1,12 +1,11 @@
 //! Executes requests on the leader.
 
-use super::answer::Answer;
 use super::handler::{Call, Handler};
 use crate::context::Context;
 use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::access::Access;
-use shoal_model::control::{ControlRequest, Response as _};
+use shoal_model::control::{ControlRequest, ControlResponse, Response as _};
 use shoal_model::{CredentialId, NodeId};
 
 impl Context {
@@ -19,7 +18,7 @@ impl Context {
         credential: Option<CredentialId>,
         request: ControlRequest,
         repeated: bool,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Vec<ControlResponse>, Failure> {
         let call = Call { context: self, state, caller, access, credential, repeated };
         let frames = match request {
             ControlRequest::FindService(it) => it.handle(call).await?.into_frames(),
@@ -142,6 +141,6 @@ impl Context {
             ControlRequest::AbortStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveStack(it) => it.handle(call).await?.into_frames(),
         };
-        Ok(Answer::Local(frames.into_iter()))
+        Ok(frames)
     }
 }

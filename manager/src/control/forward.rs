@@ -4,6 +4,7 @@ use super::answer::Answer;
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::quorum;
+use crate::rules::access::Gate;
 use crate::rules::{Effect, Failure, level_refusal, rpc_error};
 use crate::store::{State, role_now};
 use futures_util::future::BoxFuture;
@@ -192,8 +193,23 @@ impl ControlApi {
             node_id: forwarder,
             node_name: state.node_name(forwarder),
         });
-        let context = Context { author: author.map(Arc::new), ..self.context.clone() };
-        context.execute(state, caller, &access, credential, request, repeated).await
+        let mut context = Context { author: author.map(Arc::new), ..self.context.clone() };
+        if !access.is_admin() {
+            match Gate::open(state, &access, &request) {
+                Ok(gate) => context.gate = Some(Arc::new(gate)),
+                Err(refusal) if repeated && Gate::finds_it_done(&request, &refusal) => {
+                    return Ok(Answer::Local(vec![ControlResponse::Done].into_iter()));
+                }
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        let outcome = context.execute(state, caller, &access, credential, request, repeated).await;
+        let frames = match (&context.gate, outcome) {
+            (None, outcome) => outcome?,
+            (Some(gate), Ok(frames)) => gate.answer(state, frames)?,
+            (Some(gate), Err(failure)) => return Err(gate.failure(&context.store.view(), failure)),
+        };
+        Ok(Answer::Local(frames.into_iter()))
     }
 
     async fn forward(

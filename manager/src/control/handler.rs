@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::rules::Failure;
+use crate::rules::access::Sight;
 use crate::store::State;
 use shoal_model::access::Access;
 use shoal_model::control::Request;
@@ -25,4 +26,11 @@ pub(super) struct Call<'a> {
     pub(super) credential: Option<CredentialId>,
     /// An earlier attempt may have taken effect, so finding that effect is success.
     pub(super) repeated: bool,
+}
+
+impl<'a> Call<'a> {
+    /// Tells which objects exist for the user.
+    pub(super) const fn sight(self) -> Sight<'a> {
+        Sight { state: self.state, access: self.access }
+    }
 }

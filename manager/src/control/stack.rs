@@ -9,7 +9,7 @@ use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::Order;
 use crate::rules::deployment::steps::Steps;
 use crate::rules::deployment::{canary, restoration, reversal};
-use crate::rules::{Effect, Failure, preview, progress, service};
+use crate::rules::{Effect, Failure, access, preview, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
@@ -87,7 +87,9 @@ impl Handler for StageStack {
                 );
                 return Err(Failure::new(ErrorCode::ResourceExhausted, text));
             }
-            Ok((creations(&name, id, first, &items), ()))
+            let mut actions = creations(&name, id, first, &items);
+            actions.extend(seal(call.context, state, id, first)?);
+            Ok((actions, ()))
         };
         call.context.propose_decided(call.state, decide).await
     }
@@ -125,7 +127,9 @@ impl Handler for RollBackStack {
         for items in pieces {
             let first = staged;
             staged += u32::try_from(items.len()).unwrap_or(0);
-            StageStack { name: name.clone(), id, first, items }.handle(call).await?;
+            let state = call.context.fresh_view().await?;
+            let piece = StageStack { name: name.clone(), id, first, items };
+            piece.handle(Call { state: &state, ..call }).await?;
         }
         let follows = Some(stack.current.deployment_id);
         let restores = Some(target.number);
@@ -208,7 +212,7 @@ impl Handler for RemoveStack {
 
 async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Failure> {
     check_name(&request.name)?;
-    let log = build_log(call.state, &steps(call.context, call.state, &request)?, &request);
+    let log = build_log(call.state, &admitted(call.context, call.state, &request)?, &request);
     request.items.extend(log);
     let request = Arc::new(request);
     let context = call.context.clone();
@@ -232,7 +236,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let decide = |state: &State| {
         let stack = next_stack(
             state,
-            &steps(call.context, state, &request)?,
+            &admitted(call.context, state, &request)?,
             &request,
             call.context.author.clone(),
         )?;
@@ -240,10 +244,43 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         let write =
             if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
         let mut actions = creations(&request.name, request.id, request.staged, &request.items);
+        actions.extend(seal(call.context, state, request.id, request.staged)?);
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
     Ok(Deployed { number: call.context.propose_decided(call.state, decide).await?, ..deployed })
+}
+
+/// As [`steps`], if the user may deploy all that the version has in this state.
+fn admitted<'a>(
+    context: &'a Context,
+    state: &'a State,
+    request: &'a DeployStack,
+) -> Result<Steps<'a>, Failure> {
+    let steps = steps(context, state, request)?;
+    if let Some(gate) = &context.gate {
+        gate.admit_version(state, steps.name, &steps.items, steps.preview.is_some())?;
+    }
+    Ok(steps)
+}
+
+/// The write that keeps a deployer from exchanging staged parts between the check of a version and its commit. Each of
+/// its entries that follows `staged` parts also writes the first of them, so of two such entries the later one is stale.
+fn seal(
+    context: &Context,
+    state: &State,
+    id: DeploymentId,
+    staged: u32,
+) -> Result<Option<StoreAction>, Failure> {
+    if context.gate.is_none() || staged == 0 {
+        return Ok(None);
+    }
+    let first = state.stack_part(id, 0).ok_or_else(expired)?;
+    Ok(Some(StoreAction::Update(Object::StackPart(Box::new(StackPart::clone(first))))))
+}
+
+fn expired() -> Failure {
+    Failure::precondition("pieces of the stack have expired: deploy again")
 }
 
 fn steps<'a>(
@@ -253,13 +290,22 @@ fn steps<'a>(
 ) -> Result<Steps<'a>, Failure> {
     let mut items: Vec<_> = state.parts_of(request.id).map(|part| &part.item).collect();
     if u32::try_from(items.len()) != Ok(request.staged) {
-        return Err(Failure::precondition("pieces of the stack have expired: deploy again"));
+        return Err(expired());
     }
     items.extend(&request.items);
     let is_rollback = request.restores.is_some();
+    let is_confined = context.gate.is_some();
     let now = context.clock.now();
     let preview = preview::id_after(state, request);
-    Ok(Steps { name: &request.name, items, is_rollback, preview, now, ids: &*context.ids })
+    Ok(Steps {
+        name: &request.name,
+        items,
+        is_rollback,
+        preview,
+        is_confined,
+        now,
+        ids: &*context.ids,
+    })
 }
 
 /// The answer to a repeated request whose first attempt has taken effect.
@@ -298,10 +344,7 @@ fn items_of(state: &State, id: DeploymentId) -> Vec<Item> {
 }
 
 fn find<'a>(state: &'a State, name: &str) -> Result<&'a Stack, Failure> {
-    state.stack_by_name(name).ok_or_else(|| {
-        let text = format!("stack `{name}` has no versions: `shoal stack deploy` makes one");
-        Failure::new(ErrorCode::NotFound, text)
-    })
+    state.stack_by_name(name).ok_or_else(|| access::no_versions(name))
 }
 
 fn numbered(stack: &Stack, number: u64) -> Result<&StackVersion, Failure> {

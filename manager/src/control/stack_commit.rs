@@ -152,6 +152,7 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
     });
     let mut deployment = Deployment {
         options: request.options,
+        is_confined: steps.is_confined,
         started_at: steps.now,
         members: members.collect(),
         obsolete: if request.options.prune { left_out(state, steps) } else { Vec::new() },
@@ -171,7 +172,8 @@ fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
         Content::File(_) | Content::Network(_) | Content::Secret(_) | Content::BuildLog(_) => None,
     });
     let kept: BTreeSet<_> = names.collect();
-    let own = state.live_services().filter(|service| is_of(steps.name, &service.spec.labels));
+    let own =
+        state.live_services().filter(|service| steps.owns(&service.spec.labels, service.stack()));
     own.filter(|service| !kept.contains(&service.spec.name)).map(|service| service.id).collect()
 }
 
@@ -372,7 +374,7 @@ fn try_network(
     }
     let mut warn = |text: String| outcome.warnings.push(placed(item, &text));
     let has = &found.spec;
-    let is_own = is_of(steps.name, &found.spec.labels);
+    let is_own = steps.owns(&found.spec.labels, found.stack());
     if !is_own {
         warn(format!(
             "network `{name}` does not belong to this stack, and is shared: mark it `external`"

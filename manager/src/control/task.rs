@@ -65,10 +65,11 @@ impl Handler for CreateOneOff {
 impl Handler for RemoveOneOff {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(id) = self;
-        let decide = |state: &State| match state.task(id) {
-            Some(task) if task.one_off.is_none() => Err(Failure::not_found("one-off task", id)),
-            task => Ok((Vec::from_iter(task.and_then(|task| one_off::end(task))), ())),
-        };
+        let decide =
+            |state: &State| match state.task(id).filter(|task| call.access.sees(task.stack())) {
+                Some(task) if task.one_off.is_none() => Err(Failure::not_found("one-off task", id)),
+                task => Ok((Vec::from_iter(task.and_then(|task| one_off::end(task))), ())),
+            };
         call.context.propose_decided(call.state, decide).await
     }
 }

@@ -7,6 +7,7 @@ use super::forward::{ControlApi, LEADER_WAIT_MAX};
 use super::{node, secret, service};
 use crate::consensus::{Leadership, Member};
 use crate::context::Context;
+use crate::rules::access::{self, Sight};
 use crate::rules::volumes::failover::with_verdict;
 use crate::store::{Entity, State, Subject, WatchItem, Watcher};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -91,24 +92,32 @@ struct Watch {
 impl Watch {
     async fn next(&mut self) -> Result<WatchEvent, RpcError> {
         if !self.in_round {
+            let is_first = self.position.is_none();
             match self.position {
                 None => self.start().await?,
                 Some(position) => self.gather(position).await?,
             }
             self.members = self.context.consensus.members();
-            self.access = self.view.access_of(self.credential, self.context.clock.now())?;
-            self.access.require_anywhere(Role::Admin)?;
+            let access = self.view.access_of(self.credential, self.context.clock.now())?;
+            access.require_anywhere(Role::Viewer)?;
+            // With other grants, other objects exist for the user.
+            if !is_first && access.grants() != self.access.grants() {
+                self.catch_up(None);
+            }
+            self.access = access;
             self.in_round = true;
         }
         if std::mem::take(&mut self.must_reset) {
             return Ok(WatchEvent::Reset);
         }
-        // Sending a snapshot waits for nothing, and must not keep the thread from the node's heartbeats.
-        tokio::task::consume_budget().await;
-        if let Some(subject) = self.pending.pop_first() {
-            return Ok(self
-                .read(subject.key)
-                .unwrap_or(WatchEvent::Removed(subject.kind, subject.key)));
+        loop {
+            // Sending a snapshot waits for nothing, and must not keep the thread from the node's heartbeats.
+            tokio::task::consume_budget().await;
+            let Some(Subject { key, kind, stack, .. }) = self.pending.pop_first() else { break };
+            if kind == WatchKind::Node || self.access.sees(stack.as_deref()) {
+                let event = self.read(key).and_then(|event| self.shown(event));
+                return Ok(event.unwrap_or(WatchEvent::Removed(kind, key)));
+            }
         }
         self.in_round = false;
         Ok(WatchEvent::Synced(self.position.unwrap_or_default()))
@@ -203,7 +212,7 @@ impl Watch {
         for member in self.context.consensus.members() {
             if self.view.node(member.node_id).is_some() {
                 let key = ObjectKey::Node(member.node_id);
-                self.queue(Subject { key, kind: WatchKind::Node, service_id: None });
+                self.queue(Subject { key, kind: WatchKind::Node, service_id: None, stack: None });
             }
         }
     }
@@ -213,7 +222,7 @@ impl Watch {
             return;
         }
         if self.request.kinds.contains(&subject.kind) {
-            self.pending.insert(subject);
+            self.pending.insert(subject.clone());
         }
         if let (WatchKind::Task, Some(id)) = (subject.kind, subject.service_id) {
             self.queue(Subject {
@@ -222,6 +231,13 @@ impl Watch {
                 ..subject
             });
         }
+    }
+
+    fn shown(&self, event: WatchEvent) -> Option<WatchEvent> {
+        if self.access.is_admin() {
+            return Some(event);
+        }
+        access::event(Sight { state: &self.view, access: &self.access }, event)
     }
 
     /// `None` if the object is gone for users.

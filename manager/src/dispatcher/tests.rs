@@ -156,6 +156,8 @@ impl Fixture {
         consensus.propose(actions).await.unwrap();
         let dispatcher = Dispatcher::new(Context {
             author: None,
+            gate: None,
+            registries: None,
             identity: shoal_transport::IdentityHandle::new(None),
             store: store.clone(),
             consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,

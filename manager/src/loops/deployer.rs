@@ -7,7 +7,7 @@ use crate::consensus::ProposeError;
 use crate::rules::deployment::canary;
 use crate::rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
 use crate::rules::deployment::reversal::{self, has_rolled_itself_back};
-use crate::rules::deployment::steps::{Steps, is_in_the_way, is_of};
+use crate::rules::deployment::steps::{Steps, is_in_the_way, may_take};
 use crate::rules::{Failure, IdSource, Moment, Pass, service};
 use crate::runner::Reconciler;
 use crate::store::bounds::COMMAND_BYTES_MAX;
@@ -22,7 +22,7 @@ use shoal_model::stack::{
     CanaryStage, Content, Deployment, DeploymentState, Fate, Member, Role, SecretData, Stack,
     StackPart, Stage, StayReason,
 };
-use shoal_model::{Author, Meta, ServiceSpec, Timestamp, codec};
+use shoal_model::{Author, Labels, Meta, ServiceSpec, Timestamp, codec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +131,8 @@ fn advance(
     let items = state.parts_of(stack.current.deployment_id).map(|part| &part.item).collect();
     let is_rollback = stack.current.restores.is_some();
     let preview = stack.expiry.map(|_| stack.id);
-    let steps = Steps { name: &stack.name, items, is_rollback, preview, now, ids };
+    let is_confined = stack.deployment.is_confined;
+    let steps = Steps { name: &stack.name, items, is_rollback, preview, is_confined, now, ids };
     let (actions, touched) = Default::default();
     let mut entry =
         Entry { state: state.clone(), stack: stack.clone(), now, actions, touched, bytes: 0 };
@@ -160,6 +161,10 @@ fn awaits_port(state: &State, member: &Member) -> bool {
 }
 
 impl Entry {
+    fn owns(&self, labels: &Labels, recorded: Option<&str>) -> bool {
+        may_take(&self.stack.name, self.stack.deployment.is_confined, labels, recorded)
+    }
+
     /// Adds a step, all of it or nothing.
     fn take(&mut self, actions: Vec<StoreAction>) -> Result<(), NotTaken> {
         if actions.is_empty() {
@@ -409,7 +414,7 @@ impl Entry {
             // A service that somebody has updated since the commit is evidently still wanted, so it is not pruned.
             let is_changed = old.history.changed_at > Some(self.stack.deployment.started_at);
             if (is_changed && !has_rolled_itself_back(old))
-                || !is_of(&self.stack.name, &old.spec.labels)
+                || !self.owns(&old.spec.labels, old.stack())
             {
                 return Err(NotTaken::Refused(format!(
                     "service `{}` is not pruned, because another command has changed it meanwhile: deploy again",
@@ -478,7 +483,7 @@ impl Entry {
                 || self.state.is_acme_secret(secret)
                 || self.state.floating_secret_user(secret).is_some()
                 || self.state.is_traefik_file(secret);
-            if is_of(&self.stack.name, &secret.spec.labels) && !is_needed {
+            if self.owns(&secret.spec.labels, secret.stack()) && !is_needed {
                 let key = secret.key();
                 let version = Some(secret.meta.version);
                 self.take(vec![StoreAction::Remove { key, version }])?;

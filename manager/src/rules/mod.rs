@@ -5,6 +5,7 @@
 //! [`IdSource`] are arguments. `tests/tidy` checks this.
 //!
 //! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
+//! * [`access`] says what a caller who is no admin may do and see.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
 //! * `allowance` changes what stacks are allowed beyond the list for deployers.
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
@@ -28,6 +29,7 @@
 //! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
 //! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
 
+pub mod access;
 pub mod allocator;
 pub(crate) mod allowance;
 pub(crate) mod canary;

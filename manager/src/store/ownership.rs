@@ -23,6 +23,14 @@ impl Entity {
         }
     }
 
+    /// The recorded stack, without a copy of its name.
+    pub(super) fn shared_stack(&self) -> Option<Arc<str>> {
+        match self.record()? {
+            RecordedStack::In(name) => Some(Arc::clone(name)),
+            RecordedStack::Outside | RecordedStack::Pending => None,
+        }
+    }
+
     fn record(&self) -> Option<&RecordedStack> {
         match self {
             Self::Service(service) => Some(&service.stack),

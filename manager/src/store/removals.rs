@@ -9,17 +9,20 @@ use shoal_model::control::WatchKind;
 use shoal_model::secret::SecretKind;
 use shoal_model::{ServiceId, Version};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// How many removals are remembered. Each takes about 100 bytes.
 const REMOVALS_MAX: usize = 10_000;
 
 /// What a watch needs to know of an object to select it, even after the object is gone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     pub(crate) key: ObjectKey,
     pub(crate) kind: WatchKind,
     /// Set for a service and for a task.
     pub(crate) service_id: Option<ServiceId>,
+    /// The name of the object's stack, which decides who may hear of it.
+    pub(crate) stack: Option<Arc<str>>,
 }
 
 impl Subject {
@@ -38,7 +41,7 @@ impl Subject {
             Entity::Secret(_) => (WatchKind::Secret, None),
             _ => return None,
         };
-        Some(Self { key: entity.key(), kind, service_id })
+        Some(Self { key: entity.key(), kind, service_id, stack: entity.shared_stack() })
     }
 }
 
@@ -69,6 +72,7 @@ impl Removals {
 
     pub(super) fn after(&self, position: Version) -> Option<Vec<Subject>> {
         let later = self.kept.iter().rev().take_while(|(version, _)| *version > position);
-        (position >= self.complete_after).then(|| later.map(|(_, subject)| *subject).collect())
+        (position >= self.complete_after)
+            .then(|| later.map(|(_, subject)| subject.clone()).collect())
     }
 }

@@ -245,7 +245,15 @@ pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions
     let items = request.items.iter().collect();
     let now = world.wall();
     let preview = preview::id_after(&world.state, &request);
-    let steps = Steps { name: "shop", items, is_rollback: false, preview, now, ids: &*ids };
+    let steps = Steps {
+        name: "shop",
+        items,
+        is_rollback: false,
+        preview,
+        is_confined: false,
+        now,
+        ids: &*ids,
+    };
     let stack = next_stack(&world.state, &steps, &request, None).unwrap();
     trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())
         .unwrap();

@@ -3,8 +3,8 @@
 
 use crate::rules::volumes::{protection, review, writers};
 use crate::rules::{
-    Failure, IdSource, defaults, detours, network, preview, progress, rollback, secret, service,
-    validate,
+    Failure, IdSource, access, defaults, detours, network, preview, progress, rollback, secret,
+    service, validate,
 };
 use crate::store::State;
 use shoal_model::command::StoreAction;
@@ -29,13 +29,27 @@ pub(crate) struct Steps<'a> {
     pub(crate) is_rollback: bool,
     /// The id of the stack, if it is a preview.
     pub(crate) preview: Option<StackId>,
+    /// See [`shoal_model::stack::Deployment::is_confined`].
+    pub(crate) is_confined: bool,
     pub(crate) now: Timestamp,
     pub(crate) ids: &'a dyn IdSource,
 }
 
-/// Whether the labels make their object a member of the stack.
+/// Whether the labels ask for the stack.
 pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
     labels.get(STACK_LABEL).is_some_and(|name| name == stack)
+}
+
+/// Whether a deployment of `stack` may change or prune the object with these labels and this recorded stack.
+///
+/// Only an admin can make the two differ. For an admin's deployment the label counts, as it does for Docker's client.
+pub(crate) fn may_take(
+    stack: &str,
+    is_confined: bool,
+    labels: &Labels,
+    recorded: Option<&str>,
+) -> bool {
+    is_of(stack, labels) && (!is_confined || recorded == Some(stack))
 }
 
 /// Whether the service is a job that runs whenever it is created or changed.
@@ -60,7 +74,7 @@ impl<'a> Steps<'a> {
         };
         // Projects of Compose share a network by giving it the same `name`. A generated name is never shared on purpose.
         if !wanted.is_external && name.starts_with(&format!("{}_", self.name)) {
-            self.check_owner(name, &found.spec.labels)?;
+            self.check_owner(name, &found.spec.labels, found.stack())?;
         }
         if !wanted.is_external && wanted.spec.internal && !found.spec.internal {
             return Err(Failure::precondition(format!(
@@ -96,7 +110,7 @@ impl<'a> Steps<'a> {
             (Some(stored), SecretData::New(data)) => (stored, Some(data)),
             (Some(stored), SecretData::Unknown) => (stored, None),
         };
-        self.check_owner(name, &stored.spec.labels)?;
+        self.check_owner(name, &stored.spec.labels, stored.stack())?;
         if stored.spec.templated != spec.templated {
             return Err(Failure::precondition(format!(
                 "`template_driver` of {kind} `{name}` can't change: choose another name"
@@ -106,6 +120,9 @@ impl<'a> Steps<'a> {
         let data = data.filter(|_| !self.keeps_for_backups(state, stored));
         if data.is_none() && stored.spec == *spec {
             return Ok(Vec::new());
+        }
+        if self.is_confined {
+            access::refuse_shared_secret(state, stored)?;
         }
         let is_spared = |user: &Service| is_of(self.name, &user.spec.labels);
         secret::replacement(state, stored, spec, data, &is_spared, self.now)
@@ -168,9 +185,10 @@ impl<'a> Steps<'a> {
         let name = &wanted.spec.name;
         let stored =
             state.service_by_name(name).ok_or_else(|| Failure::not_found("service", name))?;
-        self.check_owner(name, &stored.spec.labels)?;
+        self.check_owner(name, &stored.spec.labels, stored.stack())?;
         let spec = self.linked(state, &wanted.spec);
         let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
+        self.confine(state, &spec)?;
         service::try_out(state, stored, spec, percent, self.now)
     }
 
@@ -192,10 +210,11 @@ impl<'a> Steps<'a> {
             preview::check_spec(state, self.name, id, &spec).map_err(named)?;
         }
         let Some(stored) = state.service_by_name(name) else {
+            self.confine(state, &spec)?;
             let id = ServiceId::from_bits(self.ids.bits());
             return service::creation(state, id, &spec, self.now).map_err(named);
         };
-        self.check_owner(name, &stored.spec.labels)?;
+        self.check_owner(name, &stored.spec.labels, stored.stack())?;
         if stored.canary().is_some() {
             return Err(crate::rules::canary::undecided(stored));
         }
@@ -205,6 +224,7 @@ impl<'a> Steps<'a> {
             )));
         }
         let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
+        self.confine(state, &spec)?;
         // Even the same spec resumes a paused update, and clears the record of a failed one.
         let update = stored.update_status.as_ref().map(|status| status.state);
         let is_well = matches!(update, None | Some(UpdateState::Updating | UpdateState::Completed));
@@ -305,9 +325,24 @@ impl<'a> Steps<'a> {
         spec
     }
 
+    /// A service may be released long after the commit, when the names in its spec lead to other objects.
+    fn confine(&self, state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+        if self.is_confined { access::recheck(state, self.name, spec) } else { Ok(()) }
+    }
+
+    /// See [`may_take`].
+    pub(crate) fn owns(&self, labels: &Labels, recorded: Option<&str>) -> bool {
+        may_take(self.name, self.is_confined, labels, recorded)
+    }
+
     /// Checks that an existing object belongs to this stack, because others are never taken over.
-    fn check_owner(&self, name: &str, labels: &Labels) -> Result<(), Failure> {
-        if is_of(self.name, labels) {
+    fn check_owner(
+        &self,
+        name: &str,
+        labels: &Labels,
+        recorded: Option<&str>,
+    ) -> Result<(), Failure> {
+        if self.owns(labels, recorded) {
             return Ok(());
         }
         Err(Failure::precondition(format!(

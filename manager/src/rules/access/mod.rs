@@ -1,0 +1,29 @@
+//! What a caller who is no admin may do and see. See docs/explanations/access.md.
+//!
+//! An admin's request never comes here. Any other passes a [`Gate`]:
+//!
+//! 1. `request` classifies it, finds the stacks of its objects, and asks for the caller's role there. `objects`, `stacks`
+//!    and `volumes` have the details, and `spec` holds each spec to a list of what is allowed.
+//! 2. The handler decides. If it does so from a newer state, the request is admitted again in that state.
+//! 3. `writes` checks that the entry touches only objects of the caller's stacks.
+//! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and warnings.
+//!
+//! An object that the caller may not see does not exist for it: [`Sight`] reports it like an unknown one.
+
+mod answer;
+mod gate;
+mod objects;
+mod request;
+mod sight;
+mod spec;
+mod stacks;
+mod texts;
+mod views;
+mod volumes;
+mod writes;
+
+pub(crate) use answer::event;
+pub use gate::Gate;
+pub(crate) use objects::{recheck, refuse_shared_secret};
+pub(crate) use sight::Sight;
+pub(crate) use stacks::no_versions;
