@@ -230,8 +230,8 @@ pub trait StatusOps: Send + Sync + 'static {
     /// The configuration in force.
     fn settings(&self) -> std::sync::Arc<crate::settings::DaemonSettings>;
 
-    /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It counts only the
-    /// services that `access` sees, but has all conditions.
+    /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It covers only the
+    /// stacks that `access` sees.
     async fn status(&self, access: &Access) -> Result<shoal_wire::v1::status::Status, RpcError>;
 
     /// Ends once [`Self::status`] may have other conditions or another leader than at this call.

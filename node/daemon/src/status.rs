@@ -9,7 +9,8 @@ use shoal_engine::info::HealthStatus;
 use shoal_engine::{ContainerInfo, ContainerStatus, EngineHandle, ListFilter, Owner};
 use shoal_manager::ManagerHandle;
 use shoal_manager::conditions::replicas;
-use shoal_model::access::Access;
+use shoal_manager::rules::access::censor;
+use shoal_model::access::{Access, Role};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -82,6 +83,7 @@ impl Reporter {
             }
             return Ok(of_cluster(&manager, node_id, access));
         }
+        access.require(Role::Admin, None)?;
         let (conditions, containers) = self.local().await?;
         let is_alone = self.lifecycle.local().state == LocalState::Inactive;
         Ok(Status {
@@ -204,7 +206,15 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
 fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Status {
     let state = manager.store().view();
     let leader = manager.leader();
-    let stored = state.conditions().map(|condition| Condition::clone(condition));
+    let stored = state.conditions().filter(|condition| access.sees(condition.stack.as_deref()));
+    let stored = stored.map(|condition| Condition::clone(condition));
+    // Everybody must learn of a lost quorum, because the rest of the answer may then be out of date.
+    let mut conditions = write(stored.chain(manager.lost_quorum()).collect());
+    for condition in &mut conditions {
+        for text in [&mut condition.reason, &mut condition.quote, &mut condition.command] {
+            censor(&state, access, text);
+        }
+    }
     let seen = state.services().filter(|service| access.sees(service.stack()));
     let services: Vec<_> = seen.filter_map(|service| replicas(&state, service)).collect();
     let managers = state.nodes().filter(|it| it.manager.is_some());
@@ -213,7 +223,7 @@ fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Stat
         node: state.node_name(node_id),
         leader: leader.map(|id| state.node_name(id)),
         stale: leader.is_none(),
-        conditions: write(stored.chain(manager.lost_quorum()).collect()),
+        conditions,
         nodes: count(state.nodes().map(|it| !it.is_down())),
         managers: count(managers.map(|it| !it.is_down())),
         services: count(services.iter().map(|service| service.ready >= service.desired)),

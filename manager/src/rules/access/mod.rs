@@ -8,7 +8,7 @@
 //! 3. `writes` checks that the entry touches only objects of the caller's stacks.
 //! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and warnings.
 //!
-//! An object that the caller may not see does not exist for it: [`Sight`] reports it like an unknown one.
+//! An object that the caller may not see does not exist for it: `Sight` reports it like an unknown one.
 
 mod answer;
 mod gate;
@@ -27,3 +27,4 @@ pub use gate::Gate;
 pub(crate) use objects::{recheck, refuse_shared_secret};
 pub(crate) use sight::Sight;
 pub(crate) use stacks::no_versions;
+pub use texts::censor;

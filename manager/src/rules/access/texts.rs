@@ -4,11 +4,20 @@
 //! backticks, so a quoted word counts as a name. Outside of backticks only an id does, and a word with an underscore.
 
 use super::sight::Sight;
+use crate::store::State;
+use shoal_model::access::Access;
 use shoal_model::secret::SecretKind;
 use shoal_model::task::Refusal;
 
 /// Stands for a name or an id.
 const HIDDEN: &str = "<hidden>";
+
+/// Rewrites a stored text, such as the reason of a condition, for a reader who may not see all stacks.
+pub fn censor(state: &State, access: &Access, text: &mut String) {
+    if !access.sees(None) {
+        Censor { sight: Sight { state, access }, is_own_word: &|_| false }.text(text);
+    }
+}
 
 /// Rewrites the texts of one answer.
 #[derive(Clone, Copy)]

@@ -22,8 +22,8 @@ const NAMES_MAX: usize = 1_000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&wire::REBALANCE, Write.admin(), rebalance),
-        v1(&wire::PLAN_REBALANCE, ReadSensitive.admin(), plan_rebalance),
+        v1(&wire::REBALANCE, Write.deployer(), rebalance),
+        v1(&wire::PLAN_REBALANCE, ReadSensitive.deployer(), plan_rebalance),
         v1(&wire::PLAN_DRAIN, ReadSensitive.admin(), plan_drain),
         v1(&wire::WHAT_IF, ReadSensitive.admin(), what_if),
         v1(&replacement::REPLACEMENT, ReadSensitive.admin(), plan_replacement),

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::Uri;
-use shoal_model::condition::ConditionKind;
 use shoal_wire::v1::status::{STATUS, Status, WATCH_STATUS};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -33,14 +32,11 @@ async fn status(api: &Api) -> ApiResult<Status> {
     api.lifecycle.resumed().await;
     let caller = &api.caller;
     let mut status = api.status.status(&caller.access).await?;
-    status.conditions.retain_mut(|condition| {
-        let stack = condition.subject.stack.as_deref();
-        if !caller.sees_environment(stack) {
+    for condition in &mut status.conditions {
+        if !caller.sees_environment(condition.subject.stack.as_deref()) {
             condition.quote.clear();
         }
-        // Everybody must learn that the rest of the answer may be out of date.
-        caller.access.sees(stack) || condition.kind == ConditionKind::QuorumLost.as_str()
-    });
+    }
     Ok(caller.visible(status))
 }
 

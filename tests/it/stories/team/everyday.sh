@@ -27,17 +27,23 @@ invite dan --role deployer --stack 'shop*' --hostname shop.test
 invite vera --role viewer --stack 'shop*'
 dan() { as dan shoal "$@"; }
 vera() { as vera shoal "$@"; }
+# shellcheck disable=SC2016 # The inner shell expands these.
+forward() { remote sh -c 'echo $$ >forward.pid; exec "$0" svc port-forward shop_web 18080:80' "$SHOAL"; }
 
 has shop_web dan stack deploy --plan -c compose.yaml shop
 dan stack deploy -c compose.yaml shop
 ROUND=2 dan stack deploy -c compose.yaml shop
 dan stack rollback shop
-is 1 dan svc exec shop_web printenv ROUND
+has ROUND=1 dan svc exec shop_web env
 refused "needs the role \`admin\`" dan svc exec --privileged shop_web true
 dan svc cp password shop_web:/data/index.html
 dan svc cp shop_web:/data/index.html fetched
 is sesame cat fetched
-is sesame dan svc run --volumes none shop_web cat /run/secrets/shop_password /run/secrets/password
+is sesame dan svc run --volumes none shop_web cat /run/secrets/password
+as dan forward & forwarding=$!
+soon is sesame page manager1 18080
+kill "$(cat forward.pid)"
+wait $forwarding || true
 dan svc scale shop_web=2
 dan svc update --route-add shop.test:80 shop_web
 echo more | dan secret create --label com.docker.stack.namespace=shop shop_more -
@@ -93,7 +99,7 @@ wait $following || true
 
 # Docker's client.
 invite vic --role viewer --stack 'shop*'
-as dan docker stack deploy --resolve-image never -c compose.yaml shop2
+as dan docker stack deploy -c compose.yaml shop2
 as dan docker stack deploy --resolve-image never -c compose.yaml shop2
 for user in dan vic; do
     is 'shop shop2' sorted as $user docker stack ls --format '{{.Name}}'

@@ -1,6 +1,6 @@
 """Tries every row of the table of routes with each role. routes.sh has made the objects.
 
-Usage: routes.py PERMISSIONS.md ROOT-SOCKET PORT, with the tokens in $VIEWER, $DEPLOYER and $MIXED.
+Usage: routes.py PERMISSIONS.md ROOT-SOCKET IP:PORT, with the tokens in $VIEWER, $DEPLOYER and $MIXED.
 
 * `viewer` and `deployer` have their role in the stack `shop`. `mixed` views `shop`, and deploys another stack.
 * Every text of the stack `vault7` holds that word, and the environment of `shop` holds `hunter2`.
@@ -16,12 +16,13 @@ import ssl
 import sys
 import urllib.parse
 
-TABLE, ROOT_SOCKET, PORT = sys.argv[1], sys.argv[2], int(sys.argv[3])
+TABLE, ROOT_SOCKET, ADDRESS = sys.argv[1:]
 RANKS = {"no login": 0, "any login": 1, "viewer": 2, "deployer": 3, "admin": 4}
 PASSWORDS = ["hunter2", base64.b64encode(b"hunter2").decode()[:9]]
 OPERATION = "1" * 25
 # These never end by themselves. The last line of their first part holds this text.
 STREAMS = {"/shoal/v1/watch": "synced", "/shoal/v1/status/watch": "\n"}
+TLS = ssl.create_default_context(cafile="team/ca.pem")
 failures = []
 
 
@@ -31,7 +32,7 @@ class Client:
 
     def connect(self):
         if self.name != "root":
-            return http.client.HTTPSConnection("127.0.0.1", PORT, timeout=30, context=ssl._create_unverified_context())
+            return http.client.HTTPSConnection(ADDRESS, timeout=30, context=TLS)
         connection = http.client.HTTPConnection("shoal")
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(30)
@@ -54,7 +55,7 @@ class Client:
             text += line
             if end in line.lower():
                 break
-        if end or response.status >= 400 or response.status == 101 or response.will_close:
+        if end or response.status == 101 or response.will_close:
             connection.close()
         else:
             self.connection = connection
@@ -140,6 +141,8 @@ def requests(method, path, names):
             yield from of_kind("volumes", lambda name: f"volume={name}&path=rows&from={REPOSITORY}")
         case "POST", "/restores":
             yield from of_kind("volumes", None, lambda name: {"ID": OPERATION, "Volume": name, "From": REPOSITORY, "As": "shop_loot"})
+        case "POST", "/rebalance" | "/plan/rebalance":
+            yield from of_kind("services", None, lambda name: {"Services": [name]})
         case "POST", "/plan":
             yield from of_kind("services", None, lambda name: {"Remove": [name]})
             yield from of_kind("services", None, lambda name: {"RollBack": [name]})
@@ -197,7 +200,7 @@ def try_row(client, method, path):
         if name:
             target, body = make(name)
             real_status, real = client.ask(method, target, body)
-            real = real.replace(name, twin)
+            real = real.replace(name.split(".")[0], twin.split(".")[0])
             is_same = (real_status, real) == (status, text)
             expect(is_same, "foreign differs from unknown", client, method, target, (real_status, real, status, text))
     # The deployer would succeed in changing its own stack.

@@ -61,4 +61,4 @@ MIXED=$(new_token mixed --role viewer --stack shop)
 shoal user grant mixed --role deployer --stack other
 export VIEWER DEPLOYER MIXED
 UNTIL=$(date +%s) REPOSITORY=$PWD/backups nsenter --net="$NETNS/manager1" \
-    python3 "${0%/*}/routes.py" "${0%/*}/../../../../docs/reference/permissions.md" "${DOCKER_HOST#unix://}" 7443
+    python3 "${0%/*}/routes.py" "${0%/*}/../../../../docs/reference/permissions.md" "${DOCKER_HOST#unix://}" "$port_address"
