@@ -5,6 +5,7 @@ use crate::connector::{Connector, Trust};
 use crate::error::RequestError;
 use crate::payload::{Body, Payload};
 use crate::proxies::Proxies;
+use crate::reach::Reach;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -54,9 +55,19 @@ pub struct Client {
 impl Client {
     /// Servers that ask for a certificate are shown `identity`. Without `proxies`, every connection is direct.
     pub fn new(trust: Trust, identity: Option<CertifiedKey>, proxies: Option<&Proxies>) -> Self {
+        Self::within(Reach::Anywhere, trust, identity, proxies)
+    }
+
+    /// Like [`Self::new`], for a client that connects only to the servers in `reach`.
+    pub fn within(
+        reach: Reach,
+        trust: Trust,
+        identity: Option<CertifiedKey>,
+        proxies: Option<&Proxies>,
+    ) -> Self {
         let proxies =
             Arc::new(proxies.map_or_else(|| Matcher::builder().build(), Proxies::matcher));
-        let connector = Connector::new(trust, identity, Arc::clone(&proxies));
+        let connector = Connector::new(reach, trust, identity, Arc::clone(&proxies));
         Self { pool: legacy::Client::builder(TokioExecutor::new()).build(connector), proxies }
     }
 

@@ -1,5 +1,6 @@
 //! Opens connections: TCP, the tunnel through a proxy, and TLS.
 
+use crate::reach::Reach;
 use futures_util::future::BoxFuture;
 use hyper::Uri;
 use hyper::http::uri::Scheme;
@@ -61,25 +62,28 @@ impl Trust {
 pub(crate) struct Connector {
     tls: TlsConnector,
     proxies: Arc<Matcher>,
+    reach: Reach,
 }
 
 impl Connector {
-    pub(crate) fn new(trust: Trust, identity: Option<CertifiedKey>, proxies: Arc<Matcher>) -> Self {
+    pub(crate) fn new(reach: Reach, trust: Trust, identity: Option<CertifiedKey>, proxies: Arc<Matcher>) -> Self {
         let config = match identity {
             Some(own) => {
                 trust.client().with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
             None => trust.client().with_no_client_auth(),
         };
-        Self { tls: Arc::new(config).into(), proxies }
+        Self { tls: Arc::new(config).into(), proxies, reach }
     }
 
     async fn connect(self, target: Uri) -> io::Result<Stream> {
         let is_https = target.scheme() == Some(&Scheme::HTTPS);
+        let host = target.host().unwrap_or_default().trim_matches(['[', ']']);
         let stream = match self.proxies.intercept(&target) {
             Some(proxy) => {
-                let mut direct =
-                    Self { proxies: Arc::new(Matcher::builder().build()), ..self.clone() };
+                self.reach.check_proxied(host).await?;
+                let proxies = Arc::new(Matcher::builder().build());
+                let mut direct = Self { proxies, reach: Reach::Anywhere, tls: self.tls.clone() };
                 if !is_https {
                     return Ok(Stream {
                         to_proxy: true,
@@ -93,7 +97,8 @@ impl Connector {
                 tunnel.call(target.clone()).await.map_err(io::Error::other)?
             }
             None => {
-                let mut tcp = HttpConnector::new();
+                self.reach.check_literal(host)?;
+                let mut tcp = HttpConnector::new_with_resolver(self.reach.clone());
                 tcp.enforce_http(false);
                 tcp.set_nodelay(true);
                 // Shared among the host's addresses, so that a dead one leaves time for the next.
@@ -104,7 +109,6 @@ impl Connector {
         if !is_https {
             return Ok(stream);
         }
-        let host = target.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         Ok(Stream::new(TokioIo::new(self.tls.connect(name, TokioIo::new(stream)).await?)))
     }

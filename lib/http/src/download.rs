@@ -6,6 +6,7 @@ use crate::connector::Trust;
 use crate::error::RequestError;
 use crate::payload::Payload;
 use crate::proxies::Proxies;
+use crate::reach::Reach;
 use base64::Engine as _;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -27,9 +28,10 @@ pub async fn download(
     url: &Url,
     authorization: Option<String>,
     proxies: &Proxies,
+    reach: Reach,
 ) -> Result<Download, RequestError> {
     let proxies = (!is_loopback(url)).then_some(proxies);
-    let client = Client::new(Trust::Authorities(Vec::new()), None, proxies);
+    let client = Client::within(reach, Trust::Authorities(Vec::new()), None, proxies);
     let request = Request { method: &Method::GET, headers: &[], payload: &Payload::EMPTY };
     let authorization = authorization.or_else(|| login(url));
     let (response, _) = client.follow(url, request, authorization.as_deref()).await?;

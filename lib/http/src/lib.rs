@@ -1,7 +1,7 @@
 //! The HTTP client for registries and downloads: proxies, TLS, redirects, and bounds on time and size.
 //!
 //! A URL is parsed once, so the server that gets a credential is the one that it was chosen for. An `Authorization`
-//! header never follows a redirect to another server.
+//! header never follows a redirect to another server. A [`Reach`] keeps a client from servers that are not public.
 //!
 //! [`exchange()`] sends one request on a connection that the caller has made.
 #![forbid(unsafe_code)]
@@ -15,6 +15,7 @@ mod error;
 mod exchange;
 mod payload;
 mod proxies;
+mod reach;
 
 pub use address::{is_loopback, mask_credentials, parse_url, resolve};
 pub use certificates::Certificates;
@@ -25,4 +26,5 @@ pub use error::RequestError;
 pub use exchange::exchange;
 pub use payload::{OnSent, Payload};
 pub use proxies::Proxies;
+pub use reach::Reach;
 pub use url::Url;

@@ -1,0 +1,192 @@
+//! Which addresses a client may connect to.
+//!
+//! The check is made on the address that a connection goes to, so neither a redirect nor a name whose address changes
+//! gets around it.
+
+use futures_util::future::BoxFuture;
+use hyper_util::client::legacy::connect::dns::Name;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::task::{Context, Poll};
+use tower_service::Service;
+
+/// Where clouds serve their metadata outside of the link-local ranges: Alibaba, Azure, and in IPv6 Scaleway, Amazon,
+/// Google, Oracle and Akamai.
+const METADATA: [IpAddr; 7] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1)),
+];
+
+/// The servers that a client may talk to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Reach {
+    #[default]
+    Anywhere,
+    /// The server with this name, and the others that it refers to, unless they are on loopback or serve a cloud's
+    /// metadata.
+    From(String),
+    /// Only servers on the internet, and not this machine.
+    Public,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("`{0}` has no public address, and this request may reach neither this machine nor a private network")]
+struct OutOfReach(String);
+
+impl Reach {
+    fn admits(&self, host: &str, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        match self {
+            Self::Anywhere => true,
+            Self::From(first) => first.eq_ignore_ascii_case(host) || !is_local(address),
+            Self::Public => is_public(address) && !is_own(address),
+        }
+    }
+
+    /// Refuses a host that is written as an address, which no resolver gets to see.
+    pub(crate) fn check_literal(&self, host: &str) -> io::Result<()> {
+        match host.parse() {
+            Ok(address) if !self.admits(host, address) => Err(refusal(host)),
+            _ => Ok(()),
+        }
+    }
+
+    /// A proxy resolves names by itself. This refuses those that are known here to be out of reach.
+    pub(crate) async fn check_proxied(&self, host: &str) -> io::Result<()> {
+        if *self != Self::Public {
+            return self.check_literal(host);
+        }
+        let mut found = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
+        if found.all(|place| self.admits(host, place.ip())) { Ok(()) } else { Err(refusal(host)) }
+    }
+}
+
+/// Resolves a name to those of its addresses that are within reach.
+impl Service<Name> for Reach {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let reach = self.clone();
+        Box::pin(async move {
+            let host = name.as_str();
+            let found = tokio::net::lookup_host((host, 0)).await?;
+            let admitted: Vec<_> = found.filter(|place| reach.admits(host, place.ip())).collect();
+            if admitted.is_empty() { Err(refusal(host)) } else { Ok(admitted.into_iter()) }
+        })
+    }
+}
+
+fn refusal(host: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, OutOfReach(host.to_owned()))
+}
+
+/// Whether only the programs of this machine are meant to reach the address.
+fn is_local(address: IpAddr) -> bool {
+    let is_on_link = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    is_on_link || address.is_loopback() || address.is_unspecified() || METADATA.contains(&address)
+}
+
+fn is_public(address: IpAddr) -> bool {
+    let last_four = |[.., a, b, c, d]: [u8; 16]| IpAddr::from([a, b, c, d]);
+    !is_local(address)
+        && match address {
+            IpAddr::V4(address) => match address.octets() {
+                // "This network", carriers' NAT, assignments of the IETF, benchmarks, multicast and the reserved rest.
+                [0 | 224..=255, ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..] => false,
+                _ => !address.is_private(),
+            },
+            IpAddr::V6(address) => match address.segments() {
+                // NAT64 leads to the IPv4 address at the end.
+                [0x64, 0xff9b, 0, 0, 0, 0, ..] => is_public(last_four(address.octets())),
+                // Teredo and 6to4 carry an IPv4 address too.
+                [0x2001, 0, ..] | [0x2002, ..] => false,
+                [first, ..] => (0x2000..0x4000).contains(&first),
+            },
+        }
+}
+
+/// Whether this machine has the address. Connecting a UDP socket only asks the kernel for a route.
+fn is_own(address: IpAddr) -> bool {
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let source = || {
+        let socket = UdpSocket::bind((any, 0))?;
+        socket.connect((address, 9))?;
+        socket.local_addr()
+    };
+    source().is_ok_and(|source| source.ip() == address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Client, Payload, Request, Trust, parse_url};
+    use hyper::Method;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    #[test]
+    fn only_addresses_on_the_internet_are_public() {
+        let closed = "127.0.0.1 127.9.9.9 0.0.0.0 0.1.2.3 10.0.0.1 172.31.0.1 192.168.1.1 169.254.169.254 100.64.0.1 \
+                      100.100.100.200 168.63.129.16 192.0.0.192 198.18.0.1 224.0.0.1 255.255.255.255 :: ::1 fe80::1 \
+                      fd00:ec2::254 fc00::1 ff02::1 ::ffff:127.0.0.1 ::ffff:10.0.0.1 ::10.0.0.1 64:ff9b::a9fe:a9fe \
+                      2002:7f00:1::";
+        for text in closed.split(' ') {
+            assert!(!Reach::Public.admits("host", text.parse().unwrap()), "{text}");
+        }
+        for text in ["1.1.1.1", "172.32.0.1", "100.128.0.1", "2606:4700::1", "64:ff9b::101:101"] {
+            assert!(is_public(text.parse().unwrap()), "{text}");
+        }
+        assert!(is_own(Ipv4Addr::LOCALHOST.into()));
+    }
+
+    /// Asks `localhost`, which redirects to 127.0.0.1. Returns the error, and how many requests have arrived.
+    async fn redirected(reach: Reach) -> (Option<String>, usize) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let mut requests = 0;
+        let serve = async {
+            let redirect = format!("302 Found\r\nLocation: http://127.0.0.1:{port}/");
+            for head in [redirect.as_str(), "200 OK"] {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                requests += 1;
+                let answer = format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\n\r\n");
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+            std::future::pending().await
+        };
+        let client = Client::within(reach, Trust::Anyone, None, None);
+        let url = parse_url(&format!("http://localhost:{port}/")).unwrap();
+        let request = Request { method: &Method::GET, headers: &[], payload: &Payload::EMPTY };
+        let outcome = tokio::select! {
+            outcome = client.follow(&url, request, None) => outcome,
+            never = serve => never,
+        };
+        (outcome.err().map(|err| format!("{err:?}")), requests)
+    }
+
+    #[tokio::test]
+    async fn neither_a_name_nor_a_redirect_leads_out_of_reach() {
+        assert_eq!(redirected(Reach::Anywhere).await, (None, 2));
+        for (reach, expected) in [(Reach::From("localhost".to_owned()), 1), (Reach::Public, 0)] {
+            let (error, requests) = redirected(reach).await;
+            assert!(error.as_ref().is_some_and(|text| text.contains("OutOfReach")), "{error:?}");
+            assert_eq!(requests, expected);
+        }
+    }
+}
