@@ -23,6 +23,7 @@ use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::reach::TASK_ID_LABEL;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
+use shoal_model::stack_images::stack_of;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
@@ -131,7 +132,15 @@ impl EngineRuntime {
                 let auth = auth
                     .transpose()
                     .map_err(|err| RuntimeError::Rejected { reason: err.to_string() })?;
-                self.pull(image, auth.flatten()).await
+                self.pull(image, auth.flatten()).await?;
+                let name = Reference::parse(image).ok();
+                match (name.as_ref().and_then(stack_of), self.engine.image_inspect(image)) {
+                    (Some(stack), Err(err)) if err.kind() == ErrorKind::NotFound => {
+                        let reason = format!("image `{image}` was not built for stack `{stack}`");
+                        Err(RuntimeError::Rejected { reason })
+                    }
+                    _ => Ok(()),
+                }
             }
             Err(err) => Err(error(err)),
         }

@@ -5,6 +5,7 @@ use crate::pull::PullError;
 use crate::registry::{Registry, RegistryAuth};
 use crate::store::ImageStore;
 use crate::variants::Stored;
+use shoal_http::Reach;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -56,8 +57,21 @@ impl ImageStore {
         reference: &Reference,
         auth: Option<RegistryAuth>,
     ) -> Result<Distribution, PullError> {
+        self.distribution_within(Reach::Anywhere, reference, auth).await
+    }
+
+    /// Like [`Self::distribution`], within `reach`.
+    ///
+    /// # Errors
+    /// Also if the registry is out of reach.
+    pub async fn distribution_within(
+        &self,
+        reach: Reach,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Distribution, PullError> {
         let manifest_error = |err| PullError::Manifest { reference: reference.familiar(), err };
-        let (registry, top) = Registry::connect(&self.inner.options, reference, auth).await?;
+        let (registry, top) = Registry::connect_within(reach, &self.inner.options, reference, auth).await?;
         let document = Document::parse(&top.bytes).map_err(manifest_error)?;
         let platforms = match &document {
             Document::Index(index) => {

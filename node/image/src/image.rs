@@ -7,6 +7,7 @@ use shoal_model::Timestamp;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::STACK_FIELD;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -56,6 +57,17 @@ impl Image {
     pub fn machine(&self) -> serde_json::Value {
         let keys = ["os", "architecture", "variant", "os.version"].into_iter();
         keys.filter_map(|key| Some((key, self.json.get(key)?.clone()))).collect()
+    }
+
+    /// The stack that it says it was built for. An image can lie about that, but only to give itself away.
+    pub fn stack(&self) -> Option<&str> {
+        self.json.get(STACK_FIELD)?.as_str()
+    }
+
+    /// Whether one of its names is in the repository of `name`. A name with a digest finds an image without that.
+    pub fn is_in_repository_of(&self, name: &Reference) -> bool {
+        let mut own = self.repo_tags.iter().chain(&self.repo_digests);
+        own.any(|own| Reference::parse(own).is_ok_and(|own| own.repository() == name.repository()))
     }
 
     /// The machines that it is for.

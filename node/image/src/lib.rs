@@ -80,6 +80,7 @@ pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, Se
 pub use registry_settings::{InvalidAddress, Mirror, RegistrySettings, SharedRegistrySettings};
 pub use remote::{Blob, RemoteImage};
 pub use removal::{Removal, RemoveError};
+pub use shoal_http::Reach;
 pub use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest, DigestError};
 pub use shoal_model::hash::{Hasher, sha256};
 pub use shoal_model::reference::{

@@ -131,7 +131,7 @@ impl ImageStore {
         let listed_in = index.as_ref().unwrap_or(&fetched).digest.clone();
         let held = vec![id.clone(), fetched.digest.clone(), listed_in.clone()];
         let _hold = self.inner.hold(held);
-        let config_bytes = self.config_bytes(&registry, &manifest).await?;
+        let config_bytes = self.config_bytes(&registry, &manifest, &fetched.digest).await?;
         let config = ParsedConfig::parse(&config_bytes).map_err(manifest_error)?;
         config.check_platform(&wanted).map_err(manifest_error)?;
         let mut layers = layers_of(&manifest, &config).map_err(manifest_error)?;
@@ -190,15 +190,18 @@ impl ImageStore {
         (is_same && pairs.any(|(own, other)| own.blob != other.blob)).then(|| record.clone())
     }
 
+    /// A manifest that is new here may name the id of somebody else's image, so its registry must show that it has it.
     async fn config_bytes(
         &self,
         registry: &Registry,
         manifest: &Manifest,
+        manifest_digest: &Digest,
     ) -> Result<Vec<u8>, PullError> {
         let config = &manifest.config;
-        match self.inner.content.read_document(&config.digest) {
-            Ok(bytes) => Ok(bytes),
-            Err(_) => Ok(registry.document(&config.digest, config.size).await?),
+        let content = &self.inner.content;
+        match content.read_document(&config.digest) {
+            Ok(bytes) if content.has_blob(manifest_digest) => Ok(bytes),
+            _ => Ok(registry.document(&config.digest, config.size).await?),
         }
     }
 }

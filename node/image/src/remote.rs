@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;
+use shoal_http::Reach;
 use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -42,11 +43,12 @@ impl ImageStore {
         reference: &'a Reference,
         platform: &'a Platform,
         auth: Option<RegistryAuth>,
+        reach: Reach,
     ) -> BoxFuture<'a, Result<RemoteImage, PullError>> {
         Box::pin(async move {
             let name = reference.familiar();
             let malformed = |err| PullError::Manifest { reference: name.clone(), err };
-            let (registry, top) = Registry::connect(&self.inner.options, reference, auth).await?;
+            let (registry, top) = Registry::connect_within(reach, &self.inner.options, reference, auth).await?;
             let digest = top.digest.clone();
             let (manifest, ..) =
                 image_manifest(&registry, top, &complete(platform), reference).await?;

@@ -11,6 +11,7 @@ use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 use shoal_model::digest::Digest;
 use shoal_model::reference::{Reference, ReferenceError};
+use shoal_model::stack_images::stack_of;
 use shoal_tree::unpack::UnpackLimits;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
@@ -33,6 +34,8 @@ pub struct ImageStoreOptions {
     pub certs_dir: Option<PathBuf>,
     /// Limits for one layer.
     pub limits: UnpackLimits,
+    /// The registries that may be asked.
+    pub reach: shoal_http::Reach,
 }
 
 /// Why the store can't be opened.
@@ -207,7 +210,14 @@ impl ImageStore {
             let digest = Reference::parse(name_or_id).ok().and_then(|name| name.digest().cloned());
             digest.and_then(|digest| self.inner.index().pinned(&digest).cloned()).ok_or(err)
         })?;
-        self.inner.image(&id).ok_or_else(|| ResolveError::Damaged { name: name_or_id.to_owned() })
+        let name = || name_or_id.to_owned();
+        let image = self.inner.image(&id).ok_or_else(|| ResolveError::Damaged { name: name() })?;
+        // Any digest can be written behind a name, so a stack's name must not lead to the image of another.
+        let pinned = Reference::parse(name_or_id).ok().filter(|name| name.digest().is_some());
+        match pinned.as_ref().and_then(stack_of) {
+            Some(stack) if image.stack() != Some(stack) => Err(ResolveError::NotFound { name: name() }),
+            _ => Ok(image),
+        }
     }
 
     /// Every listed image whose configuration can be read, in the order of ids.

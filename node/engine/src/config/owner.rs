@@ -13,6 +13,8 @@ pub enum Owner {
     Task(TaskId),
     /// The daemon, to rehearse a backup.
     Rehearsal,
+    /// The builder, for a step of a build that is confined to a stack.
+    StackBuild,
 }
 
 impl Owner {
@@ -20,7 +22,7 @@ impl Owner {
     pub const fn task(self) -> Option<TaskId> {
         match self {
             Self::Task(id) => Some(id),
-            Self::User | Self::Rehearsal => None,
+            Self::User | Self::Rehearsal | Self::StackBuild => None,
         }
     }
 }

@@ -20,7 +20,7 @@ use hyper::http::uri::Scheme;
 use hyper::{Method, Response, StatusCode, header};
 use session::Session;
 use shoal_backoff::Backoff;
-use shoal_http::{Certificates, Client, Payload, RequestError, Trust, Url, parse_url};
+use shoal_http::{Certificates, Client, Payload, Reach, RequestError, Trust, Url, parse_url};
 use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::error::chain;
 use shoal_model::hash::Hasher;
@@ -160,6 +160,16 @@ impl Registry {
         Self::connect_host(options, reference.registry(), reference, auth.as_ref()).await
     }
 
+    /// Like [`Self::connect`], within `reach`.
+    pub(crate) async fn connect_within(
+        reach: Reach,
+        options: &ImageStoreOptions,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<(Self, Fetched), RegistryError> {
+        Self::connect(&ImageStoreOptions { reach, ..options.clone() }, reference, auth).await
+    }
+
     /// Credentials are for the registry itself, so a mirror gets none.
     pub(crate) async fn connect_mirror(
         options: &ImageStoreOptions,
@@ -176,6 +186,8 @@ impl Registry {
         mirror: &Mirror,
         reference: &Reference,
     ) -> Result<Self, RegistryError> {
+        // The daemon's settings name the mirror, and not the caller.
+        let options = &ImageStoreOptions { reach: Reach::Anywhere, ..options.clone() };
         let mut registry =
             Self::open(options, &mirror.host, mirror.scheme.clone(), reference, None).await?;
         registry.session.origin.push_str(&mirror.path);
@@ -256,18 +268,24 @@ impl Registry {
         let own =
             own.transpose().map_err(|(path, err)| RegistryError::Certificates { path, err })?;
         let Certificates { authorities, identity } = own.unwrap_or_default();
-        let trust = if is_insecure(options, host).await {
-            Trust::Anyone
-        } else {
-            Trust::Authorities(authorities)
-        };
+        // This machine's certificate is a credential that an admin has stored.
+        let identity = identity.filter(|_| options.reach != Reach::Public);
+        let insecure = is_insecure(options, host).await;
+        let trust = if insecure { Trust::Anyone } else { Trust::Authorities(authorities) };
         let settings = options.registries.borrow().clone();
         let retries_max = settings.retries_max.unwrap_or(RETRIES_MAX);
         let proxies = (!is_loopback(host)).then_some(&settings.proxies);
         let server = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let origin = format!("{protocol}://{server}");
+        let reach = match (&options.reach, parse_url(&origin)) {
+            // A stranger's registry must not send the daemon to this machine's own services.
+            (Reach::Anywhere, Ok(url)) if !insecure => {
+                Reach::From(url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned())
+            }
+            (reach, _) => reach.clone(),
+        };
         let session = Session::new(
-            Client::new(trust, identity, proxies),
+            Client::within(reach, trust, identity, proxies),
             origin,
             reference.path(),
             auth.cloned(),
@@ -552,7 +570,7 @@ async fn with_way_out(
     }
     // A reply that is not TLS may be HTTP.
     let not_tls = matches!(err.tls(), Some(rustls::Error::InvalidMessage(_)));
-    if !insecure && not_tls && answers_in_plain_http(&registry).await {
+    if !insecure && not_tls && options.reach == Reach::Anywhere && answers_in_plain_http(&registry).await {
         return RegistryError::PlainHttp { registry, err };
     }
     RegistryError::Unreachable { registry, err }
