@@ -152,9 +152,10 @@ impl Builder {
         })
     }
 
-    /// The fingerprints of the context that is kept under `name`. They are empty if there is none.
-    pub fn kept_context<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<u8>>> {
-        Box::pin(async move { kept_context::fingerprints(self.cache().await?, name).await })
+    /// The fingerprints of the context that is kept under `name`. They are empty if there is none. Each stack has its
+    /// own names.
+    pub fn kept_context<'a>(&'a self, stack: Option<&'a str>, name: &'a str) -> BoxFuture<'a, Result<Vec<u8>>> {
+        Box::pin(async move { kept_context::fingerprints(self.cache().await?, stack, name).await })
     }
 
     /// Receives the differences from the context that is kept under `name`, and returns the whole archive.
@@ -162,13 +163,14 @@ impl Builder {
     /// Fails with [`BuildError::StaleContext`] if they refer to a context that is no longer kept.
     pub fn apply_delta<'a>(
         &'a self,
+        stack: Option<&'a str>,
         name: &'a str,
         delta: Archive,
     ) -> BoxFuture<'a, Result<Archive>> {
         Box::pin(async move {
             let cache = self.cache().await?;
             let scratch = self.workspace.scratch().await?;
-            kept_context::receive(cache, scratch, name, delta).await
+            kept_context::receive(cache, scratch, stack, name, delta).await
         })
     }
 

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::error::{Result, blocking, invalid};
 use crate::files::Fetcher;
 use crate::options::BuildOptions;
+use crate::origin;
 use crate::plan::{Plan, predefined};
 use shoal_dockerfile::json_bytes;
 use shoal_dockerfile::{Dockerfile, Finding, Keyword, Surroundings, lint};
@@ -35,15 +36,16 @@ pub(crate) async fn check(
             continue;
         }
         let platform = written.or(options.platform.clone());
-        let local = store.resolve(&name).ok().filter(|image| {
+        let local = origin::local(store, &name, options).filter(|image| {
             platform.as_ref().is_none_or(|wanted| wanted.admits(&image.platform()))
         });
         let config = match (local, Reference::parse(&name)) {
             (Some(image), _) => image.json,
             (None, Ok(reference)) if asks_registries => {
                 let auth = options.auth(reference.registry()).await;
-                let found =
-                    store.remote_image(&reference, &platform.unwrap_or_default(), auth).await;
+                let reach = origin::registry_reach(options, &reference);
+                let platform = platform.unwrap_or_default();
+                let found = store.remote_image(&reference, &platform, auth, reach).await;
                 let file = &context.dockerfile_name;
                 found.map_err(|err| invalid(format!("{file}:{line}: {}", chain(&err))))?.json
             }

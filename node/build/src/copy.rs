@@ -6,6 +6,7 @@ use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::job::{Job, Miss, cancellable};
 use crate::key::{Ancestor, CopyBase, CopyInputs, StepInputs};
+use crate::origin;
 use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
@@ -229,6 +230,7 @@ async fn remote(
     permit(job.options.client.as_deref(), input).await?;
     let checksum = instruction.flag("checksum");
     let secrets = job.options.all_secrets();
+    let reach = origin::reach(&job.options);
     let mismatch = |found: &str| {
         let url = shoal_http::mask_credentials(url);
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
@@ -237,7 +239,7 @@ async fn remote(
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
         let named_by = fetch::NamedBy::Dockerfile;
         let client = job.options.client.clone();
-        let clone = fetch::Cloning { named_by, keeps_git_dir, secrets, client };
+        let clone = fetch::Cloning { named_by, reach, keeps_git_dir, secrets, client };
         let checkout = clone.run(url, &scratch.0).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));
@@ -251,7 +253,7 @@ async fn remote(
         .map_err(|err| invalid(format!("--checksum: {err}")))?;
     let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
     let found =
-        fetch::download(job.engine, secrets, url, &scratch.0.join(LONE_FILE), algorithm).await?;
+        fetch::download(job.engine, (secrets, reach), url, &scratch.0.join(LONE_FILE), algorithm).await?;
     if wanted.is_some_and(|wanted| wanted != found) {
         return Err(mismatch(&found.to_string()));
     }

@@ -39,6 +39,9 @@ pub enum BuildError {
     /// Another build has replaced the kept context that a delta refers to, or it was pruned.
     #[error("the kept context has changed meanwhile: send the whole context")]
     StaleContext,
+    /// The build is confined to a stack, and asks for more.
+    #[error("permission denied: {0}")]
+    Forbidden(String),
 }
 
 pub(crate) type Result<T, E = BuildError> = std::result::Result<T, E>;
@@ -55,6 +58,7 @@ impl BuildError {
             Self::At { err, .. } => err.kind(),
             Self::Engine(err) => err.kind(),
             Self::Cancelled => ErrorKind::Unavailable,
+            Self::Forbidden(_) => ErrorKind::Forbidden,
             Self::StaleContext => ErrorKind::Conflict,
         }
     }

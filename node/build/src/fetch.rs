@@ -5,7 +5,7 @@
 use crate::address::{GitAddress, http_url};
 use crate::agent;
 use crate::client::{Client, Secrets};
-use crate::error::{Result, blocking, failed, invalid};
+use crate::error::{BuildError, Result, blocking, failed, invalid};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::TryStreamExt as _;
@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use shoal_engine::EngineHandle;
 use shoal_engine::sandbox::{Resource, Sandbox};
-use shoal_http::{Download, mask_credentials};
+use shoal_http::{Download, Reach, mask_credentials};
 use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_tree::LAYER_FILE_BYTES_MAX;
@@ -42,7 +42,7 @@ const BARE_SSH: &str = "ssh -F /dev/null -o IdentityFile=none -o BatchMode=yes -
 /// 1970. The names of the secrets are BuildKit's.
 pub(crate) async fn download(
     engine: &EngineHandle,
-    secrets: Secrets<'_>,
+    (secrets, reach): (Secrets<'_>, Reach),
     url: &str,
     to: &Path,
     algorithm: Algorithm,
@@ -57,7 +57,7 @@ pub(crate) async fn download(
     }
     let work = async {
         let Download { mut body, modified } =
-            shoal_http::download(&parsed, authorization, &proxies)
+            shoal_http::download(&parsed, authorization, &proxies, reach)
                 .await
                 .map_err(io::Error::other)?;
         let mut file = tokio::fs::File::create_new(to).await?;
@@ -97,6 +97,8 @@ pub(crate) enum NamedBy {
 /// How a repository is checked out.
 pub(crate) struct Cloning<'a> {
     pub(crate) named_by: NamedBy,
+    /// The servers that the build may talk to.
+    pub(crate) reach: Reach,
     pub(crate) keeps_git_dir: bool,
     pub(crate) secrets: Secrets<'a>,
     /// The client whose SSH agent `default` is used to log in.
@@ -106,6 +108,13 @@ pub(crate) struct Cloning<'a> {
 impl Cloning<'_> {
     /// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…` below `scratch`.
     pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
+        // git runs as root, and follows redirects and submodules to any server.
+        if self.reach != Reach::Anywhere {
+            return Err(BuildError::Forbidden(format!(
+                "the daemon does not clone `{}` for a stack: check it out before the build, or in a RUN",
+                mask_credentials(address)
+            )));
+        }
         let address = GitAddress::parse(address)?;
         let url = address.url.as_str();
         let revision = &address.revision;

@@ -5,9 +5,10 @@ use crate::client::{Archive, Client, Input, Secrets, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::options::BuildOptions;
+use crate::origin;
 use crate::workspace::{Scratch, Workspace, private_dir, set_access};
 use shoal_engine::EngineHandle;
-use shoal_image::{Algorithm, ChunkReader};
+use shoal_image::{Algorithm, ChunkReader, Reach};
 use shoal_tree::budget::Budget;
 use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,10 @@ impl<'a> Fetcher<'a> {
         self.options.map(BuildOptions::all_secrets).unwrap_or_default()
     }
 
+    fn reach(self) -> Reach {
+        self.options.map(origin::reach).unwrap_or_default()
+    }
+
     pub(crate) async fn archive(self, tar: Archive) -> Result<Files> {
         // The thread owns the directory, so that it is removed only after the last write.
         let dir = self.workspace.scratch().await?;
@@ -75,6 +80,7 @@ impl<'a> Fetcher<'a> {
             let keep = self.options.and_then(|options| options.args.get(KEEP_GIT_DIR));
             let clone = fetch::Cloning {
                 named_by: fetch::NamedBy::Client,
+                reach: self.reach(),
                 keeps_git_dir: keep
                     .map_or(Ok(false), |text| address::switch(KEEP_GIT_DIR, text))?,
                 secrets: self.secrets(),
@@ -107,7 +113,7 @@ impl<'a> Fetcher<'a> {
             name.ok_or_else(|| invalid(format!("the download `{url}` needs a file name")))?;
         let dir = self.workspace.scratch().await?;
         let digest =
-            fetch::download(self.engine, self.secrets(), url, &dir.0.join(name), Algorithm::Sha256)
+            fetch::download(self.engine, (self.secrets(), self.reach()), url, &dir.0.join(name), Algorithm::Sha256)
                 .await?;
         if let Some(options) = self.options {
             options.attest.materials.add_download(url, &digest, true);

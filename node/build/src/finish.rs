@@ -14,6 +14,7 @@ use serde_json::Value;
 use shoal_engine::EngineError;
 use shoal_image::{Attestation, Form, HistoryLine, Image, ImageLease, NewConfig, Role};
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::STACK_FIELD;
 use shoal_tree::{Comparison, Root};
 
 /// The result of a build. Unlisted images may go once this is dropped.
@@ -124,7 +125,7 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
     let engine = job.engine;
     let options = &job.options;
     let is_listed = !matches!(role, Role::Step);
-    if stage.steps.is_empty() && stage.platform.is_none() {
+    if stage.steps.is_empty() && stage.platform.is_none() && options.scope.is_none() {
         if is_listed {
             for name in &options.names {
                 engine.image_tag(&stage.base.id.to_string(), &name.to_string()).await?;
@@ -135,12 +136,18 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
     let image = if options.squash {
         squash(job, stage, role).await?
     } else {
-        job.create(stage.configuration().into(), &stage.files.layers, None, role).await?
+        job.create(with_stack(job, stage.configuration()), &stage.files.layers, None, role).await?
     };
     if is_listed {
         engine.emit_new_image_events(&image, &options.names).await;
     }
     Ok(image)
+}
+
+/// The configuration of a result, with the stack that it is built for.
+fn with_stack(job: &Job<'_>, mut config: NewConfig) -> Value {
+    config.other.extend(job.options.stack().map(|stack| (STACK_FIELD.to_owned(), stack.into())));
+    config.into()
 }
 
 async fn squash(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
@@ -158,5 +165,5 @@ async fn squash(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
         new: Box::new(move || Ok(Root::from_fd(new.top()?.fd))),
         stubs: Vec::new(),
     };
-    job.create(config.into(), &stage.base.layers, Some(changes), role).await
+    job.create(with_stack(job, config), &stage.base.layers, Some(changes), role).await
 }

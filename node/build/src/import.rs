@@ -3,6 +3,7 @@
 //! Any image that Shoal has built lists its steps, so an exported cache is an ordinary image.
 
 use crate::options::BuildOptions;
+use crate::origin;
 use crate::stage::{ListedStep, STEPS_FIELD};
 use futures_util::future::BoxFuture;
 use serde::Deserialize as _;
@@ -85,7 +86,7 @@ pub(crate) async fn open_remote(
         let reference = Reference::parse(name).map_err(ImportError::unavailable)?;
         let auth = options.auth(reference.registry()).await;
         return store
-            .remote_image(&reference, platform, auth)
+            .remote_image(&reference, platform, auth, origin::registry_reach(options, &reference))
             .await
             .map_err(ImportError::unavailable);
     };
@@ -104,7 +105,7 @@ pub(crate) async fn open(
     options: &BuildOptions,
 ) -> Result<Box<dyn StepSource>, ImportError> {
     let failed = |why| ImportError::Cache { name: name.to_owned(), why: Box::new(why) };
-    if let Ok(image) = store.resolve(name) {
+    if let Some(image) = origin::local(store, name, options) {
         let _lease =
             store.lease(&image, HOLDER).map_err(|err| failed(ImportError::unavailable(err)))?;
         return Ok(Box::new(LocalImage { image, _lease }));

@@ -8,8 +8,9 @@ use crate::context::Context;
 use crate::error::{BuildError, Result, invalid};
 use crate::files::{Fetcher, Supply};
 use crate::import::{self, CachedStep, HOLDER, StepSource};
-use crate::key::{CacheKey, StepInputs};
+use crate::key::{CacheKey, StepInputs, in_stack};
 use crate::options::{BuildOptions, NamedContext, Progress, StepEvent};
+use crate::origin;
 use crate::plan::Plan;
 use crate::stage::Stage;
 use crate::workspace::Workspace;
@@ -180,6 +181,10 @@ impl Job<'_> {
             let machine = machine_of(&platform.unwrap_or_else(machine_platform));
             return self.create(machine, &[], None, Role::Step).await;
         }
+        // Only a named context may stand for a layout, and a confined build has none.
+        if self.options.scope.is_some() && name.starts_with(LAYOUT_SCHEME) {
+            return Err(invalid(format!("invalid reference format: `{name}`")));
+        }
         if let Ok(reference) = Reference::parse(name) {
             self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
                 .await??;
@@ -188,14 +193,21 @@ impl Job<'_> {
         let digits = name.strip_prefix("sha256:").unwrap_or(name);
         let is_meant =
             |image: &Image| digits.len() >= ID_DIGITS_MIN || !image.id.hex().starts_with(digits);
-        let local = self.engine.image_inspect(name).ok();
-        let local = local.filter(|image| !self.options.pull && is_meant(image));
+        let store = self.engine.image_store();
+        // No registry has a newer image of a stack.
+        let is_current = || !self.options.pull || origin::own(store, name, &self.options).is_some();
+        let local = origin::local(store, name, &self.options);
+        let local = local.filter(|image| is_current() && is_meant(image));
+        // A pull would give the node a name that holds for everybody.
+        let may_pull = self.options.scope.is_none();
         let image = match (local, platform) {
             (Some(image), None) => image,
             (Some(image), Some(wanted)) if image.platform() == wanted => image,
+            (_, None) if !may_pull => {
+                return Box::pin(self.fetch_unnamed(name, Platform::default(), step)).await;
+            }
             (_, None) => self.pull(name, Platform::default(), step).await?,
             (local, Some(wanted)) => {
-                let store = self.engine.image_store();
                 let variant = match &local {
                     Some(image) => self.unless_cancelled(store.variant(image, &wanted)).await?,
                     None => None,
@@ -211,7 +223,7 @@ impl Job<'_> {
                 }
                 match admitted {
                     Some(image) => image,
-                    None if !self.options.is_classic && wanted != machine_platform() => {
+                    None if !may_pull || (!self.options.is_classic && wanted != machine_platform()) => {
                         return Box::pin(self.fetch_unnamed(name, wanted, step)).await;
                     }
                     None => self.pull(name, wanted, step).await?,
@@ -256,7 +268,8 @@ impl Job<'_> {
     /// Fetches an image without a name. A pull would move the name away from the image that runs on this node.
     async fn fetch_unnamed(&self, name: &str, wanted: Platform, step: usize) -> Result<Image> {
         let opening = import::open_remote(self.engine.image_store(), name, &wanted, &self.options);
-        let remote = self.unless_cancelled(opening).await?.map_err(invalid)?;
+        let remote = self.unless_cancelled(opening).await?;
+        let remote = remote.map_err(|err| origin::unavailable(name, &self.options, err))?;
         let found = platform_of(&remote.json);
         if !wanted.architecture.is_empty() && found.parts().0 != wanted.parts().0 {
             return Err(invalid(format!("image `{name}` is for {found}, not for {wanted}")));
@@ -307,7 +320,8 @@ impl Job<'_> {
     }
 
     pub(crate) fn key(&self, stage: &Stage, inputs: &StepInputs<'_>) -> CacheKey {
-        CacheKey::of(&stage.base.machine(), self.plan.epoch, inputs)
+        let key = CacheKey::of(&stage.base.machine(), self.plan.epoch, inputs);
+        CacheKey(in_stack(self.options.stack(), key.0))
     }
 
     /// Advances the stage from the cache if it can.

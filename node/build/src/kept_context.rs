@@ -5,6 +5,7 @@
 use crate::cache::{Cache, Record};
 use crate::client::Archive;
 use crate::error::{BuildError, Result, blocking, failed, invalid};
+use crate::key::in_stack;
 use crate::workspace::{Scratch, private_dir};
 use shoal_delta::{Applied, Base, DeltaError};
 use shoal_image::{ChunkReader, Digest, sha256};
@@ -20,8 +21,8 @@ const BASE_FILE: &str = "context-1";
 const RECEIVING: &str = "receive the build context";
 
 /// What a client needs to know to make a delta. It is empty if nothing is kept under the name.
-pub(crate) async fn fingerprints(cache: &Cache, name: &str) -> Result<Vec<u8>> {
-    let path = cache.mount_dir(&key(name)).join(BASE_FILE);
+pub(crate) async fn fingerprints(cache: &Cache, stack: Option<&str>, name: &str) -> Result<Vec<u8>> {
+    let path = cache.mount_dir(&key(stack, name)).join(BASE_FILE);
     blocking("read the kept build context", move || Ok(Base::open(&path).fingerprints())).await
 }
 
@@ -29,10 +30,11 @@ pub(crate) async fn fingerprints(cache: &Cache, name: &str) -> Result<Vec<u8>> {
 pub(crate) async fn receive(
     cache: &Cache,
     scratch: Scratch,
+    stack: Option<&str>,
     name: &str,
     delta: Archive,
 ) -> Result<Archive> {
-    let key = key(name);
+    let key = key(stack, name);
     let new = Record { is_context: true, ..Record::new(&format!("local source for {name}")) };
     // Nothing prunes an entry while a copy of its record exists.
     let _in_use = cache.touch(&key, Some(new)).await;
@@ -77,6 +79,6 @@ fn replace(
 }
 
 /// No step and no cache mount has such a key, because theirs are digests of JSON.
-fn key(name: &str) -> Digest {
-    sha256(format!("kept context {name}"))
+fn key(stack: Option<&str>, name: &str) -> Digest {
+    in_stack(stack, sha256(format!("kept context {name}")))
 }

@@ -113,6 +113,14 @@ pub(crate) fn mount_key(
     digest_of(&("mount", namespace, id, access, seed))
 }
 
+/// Turns the key of a step, a cache mount or a kept context into one that only the builds of `stack` have.
+pub(crate) fn in_stack(stack: Option<&str>, key: Digest) -> Digest {
+    match stack {
+        Some(stack) => digest_of(&("stack", stack, key)),
+        None => key,
+    }
+}
+
 fn digest_of(value: &impl Serialize) -> Digest {
     sha256(
         serde_json::to_vec(value)
@@ -167,6 +175,14 @@ mod tests {
         ];
         let keys = all.map(|inputs| CacheKey::of(&Value::Null, None, &StepInputs::Run(inputs)));
         assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len());
+    }
+
+    #[test]
+    fn no_stack_has_the_keys_of_another_or_of_an_admin() {
+        let key = mount_key("", Path::new("/cache"), ((0, 0), 0o755), None);
+        let keys = [None, Some("shop"), Some("bank")].map(|stack| in_stack(stack, key.clone()));
+        assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len());
+        assert_eq!(keys[0], key);
     }
 
     /// Nodes and exported caches share keys. If this fails, the encoding has changed: raise `KEY_VERSION`.

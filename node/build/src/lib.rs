@@ -11,6 +11,7 @@
 //! * `key` computes cache keys, and `cache` keeps the results of earlier steps. `import` and `export` exchange them
 //!   with other caches.
 //! * `kept_context` keeps the last context of a far client in that cache, so that it sends only what has changed.
+//! * `confine` keeps a build to one stack, and `origin` decides which images of the node a build may take.
 //! * `attest`, `provenance` and `materials` make provenance and SBOMs.
 //! * `outline` answers `--call`, without any I/O.
 //! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no state on disk. See
@@ -24,6 +25,7 @@
 //! # Invariants
 //!
 //! * The Dockerfile and the context are treated as hostile. Neither can name a file of the host.
+//! * A build for a stack shares no step, cache mount or kept context with another stack, or with an admin.
 //! * A build ends only after all of its containers have ended.
 //! * The cache only saves time: the result is the same without it.
 //! * A cache key covers the content of the files that a step reads, and never their names alone.
@@ -36,6 +38,7 @@ pub mod buildkit;
 mod cache;
 mod check;
 mod client;
+mod confine;
 mod context;
 mod copy;
 mod error;
@@ -51,6 +54,7 @@ mod materials;
 mod mount_spec;
 mod mounts;
 mod options;
+mod origin;
 mod outline;
 mod plan;
 mod provenance;
@@ -64,6 +68,7 @@ mod workspace;
 pub use builder::{Build, Builder};
 pub use cache::{CacheUsage, PruneOptions};
 pub use client::{Archive, Client, Input};
+pub use confine::{check_name, confine};
 pub use context::{Context, ContextSource};
 pub use error::BuildError;
 pub use files::Files;

@@ -4,7 +4,7 @@ use crate::agent;
 use crate::cache::Record;
 use crate::error::{Result, blocking, failed, invalid};
 use crate::job::Job;
-use crate::key::mount_key;
+use crate::key::{in_stack, mount_key};
 use crate::mount_spec::{MountSpec, MountType};
 use crate::options::StepEvent;
 use crate::sources::{Source, digest};
@@ -136,7 +136,7 @@ fn cache_key(job: &Job<'_>, spec: &MountSpec, seed: Option<&Digest>) -> Digest {
         if spec.id.is_empty() { normal(Path::new(&spec.target)) } else { spec.id.clone().into() };
     let namespace = job.options.args.get(NAMESPACE_ARG).map_or("", String::as_str);
     let access = (spec.owner, spec.mode.unwrap_or(0o755));
-    mount_key(namespace, &id, access, seed)
+    in_stack(job.options.stack(), mount_key(namespace, &id, access, seed))
 }
 
 /// Gives the mount its default target, or its variable to `env`. `None`: there is nothing to mount.

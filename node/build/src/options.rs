@@ -6,6 +6,7 @@ use shoal_dockerfile::Variables;
 use shoal_engine::{HostConfig, OutputChunk};
 use shoal_image::{Digest, Form, Image, LAYOUT_SCHEME, Reference, RegistryAuth};
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::BuildScope;
 use shoal_model::{ContainerId, Labels};
 use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
@@ -65,6 +66,10 @@ pub struct BuildOptions {
     pub client: Option<Arc<dyn Client>>,
     /// The budget for expanding words and matching patterns on all platforms. Cancelling it ends that work.
     pub budget: Budget,
+    /// An output sends the result to a registry.
+    pub pushes: bool,
+    /// The stack that the build is confined to. [`crate::confine()`] sets it.
+    pub scope: Option<BuildScope>,
 }
 
 /// The source that a name in `FROM` or `--from` refers to.
@@ -131,6 +136,11 @@ impl BuildOptions {
             Some(auth) => Some(auth.clone()),
             None => self.client.as_ref()?.credentials(registry).await,
         }
+    }
+
+    /// The name of the stack that the build is confined to.
+    pub(crate) fn stack(&self) -> Option<&str> {
+        self.scope.as_ref().map(|scope| scope.stack.as_str())
     }
 
     pub(crate) fn all_secrets(&self) -> Secrets<'_> {

@@ -1,5 +1,6 @@
 //! RUN: an ordinary container on the stage's layers. Its writes become the next layer.
 
+use crate::confine::prepare_container;
 use crate::error::{BuildError, Result, invalid};
 use crate::job::{Job, Miss};
 use crate::key::{RunInputs, StepInputs};
@@ -84,6 +85,7 @@ pub(crate) async fn run(
     config.image = stage.files.id.to_string();
     let mounted = Mounted::prepare(job, stage, mounts, &mut config.host).await?;
     let _permit = job.unless_cancelled(job.containers.acquire()).await?;
+    prepare_container(job.engine, &job.options, &mut config).await?;
     let note = job.workspace.container_note().await?;
     let name = note.0.file_name().map(|name| name.display().to_string());
     let id = job.engine.create(name, config).await?.id;

@@ -274,7 +274,7 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
         let proxies = api.engine_unchecked().options().registries.borrow().proxies.clone();
         let file =
-            async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies).await };
+            async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies, Reach::Anywhere).await };
         let file = file.await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,

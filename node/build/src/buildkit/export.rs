@@ -111,6 +111,10 @@ impl Export {
         Ok(export)
     }
 
+    pub(crate) const fn pushes(&self) -> bool {
+        self.push
+    }
+
     pub(crate) fn takes_files(&self) -> bool {
         matches!(self.kind, Kind::Tar | Kind::Local)
     }

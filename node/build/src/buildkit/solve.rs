@@ -34,6 +34,7 @@ pub fn complete(options: &mut BuildOptions, job: &Job, session: Option<Session>)
     let names = Export::local_names(&exports);
     options.form = Export::form(&exports)?;
     options.attest.has_files = exports.iter().any(Export::takes_files);
+    options.pushes = exports.iter().any(Export::pushes);
     options.unlisted = names.is_none();
     options.names = names.unwrap_or_default();
     options.budget = Budget::until(job.cancel.clone());

@@ -1,0 +1,260 @@
+//! What a build for one stack may do. See docs/reference/images-of-stacks.md.
+//!
+//! Whoever asks for such a build is not root. It gets nothing that this node has or can reach, apart from the stack's own
+//! images and those that an admin has allowed.
+
+use crate::error::{BuildError, Result};
+use crate::options::{BuildOptions, CachePlace, KeepContainers, NamedContext};
+use shoal_engine::{
+    ContainerConfig, Driver, EngineHandle, HostConfig, Network, NetworkCreate, NetworkMode, Owner,
+    ResourceLimits,
+};
+use shoal_image::{LAYOUT_SCHEME, Reference};
+use shoal_model::stack_images::{self, BuildScope};
+
+/// The local network of the steps. The default bridge has the containers of other people.
+const NETWORK: &str = "shoal-builds";
+/// The option of a bridge that lets its containers reach each other.
+const ICC: &str = "com.docker.network.bridge.enable_icc";
+/// Other limits let a process lock the node's memory, or take its processors from the daemon.
+const ULIMITS: [&str; 6] = ["core", "cpu", "fsize", "nofile", "nproc", "stack"];
+
+/// Confines a build to a stack. Call it once the options are complete.
+///
+/// # Errors
+/// The request asks for more than such a build may do.
+pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
+    let BuildOptions {
+        // These concern only the build's own files and its result.
+        dockerfile: _,
+        dockerfile_directory: _,
+        target: _,
+        is_classic: _,
+        unlisted: _,
+        args: _,
+        labels: _,
+        platform: _,
+        more_platforms: _,
+        form: _,
+        pull: _,
+        no_cache: _,
+        no_cache_stages: _,
+        squash: _,
+        budget: _,
+        // The generator of an SBOM is found like a base image, and runs like a step.
+        attest: _,
+        // The client has brought these itself.
+        credentials: _,
+        secrets: _,
+        client: _,
+        contexts,
+        names,
+        cache_from,
+        cache_to,
+        pushes,
+        allow_insecure,
+        allow_host_network,
+        keep,
+        host,
+        scope: own_scope,
+    } = options;
+    names.iter().try_for_each(|name| check_name(&scope.stack, name))?;
+    refuse(*allow_insecure, "`--allow security.insecure`")?;
+    refuse(*allow_host_network, "`--allow network.host`")?;
+    // A layout names its blobs by digest, and those that the node has are not asked for.
+    let has_layout = contexts.values().any(|context| match context {
+        NamedContext::Directory(_) | NamedContext::Remote(_) => false,
+        NamedContext::Image(name) => name.starts_with(LAYOUT_SCHEME),
+        NamedContext::Built(_) => true,
+    });
+    refuse(has_layout, "an OCI layout as a context")?;
+    refuse(cache_from.iter().any(|name| name.starts_with(LAYOUT_SCHEME)), "`--cache-from type=local`")?;
+    let pushes_cache = cache_to.iter().any(|to| match to.place {
+        CachePlace::Registry(_) => true,
+        CachePlace::Layout(_) => false,
+    });
+    refuse(pushes_cache, "`--cache-to` with a registry")?;
+    refuse(*pushes, "a push to a registry")?;
+    *host = confined_host(host)?;
+    // Only an admin could look at a container that stays, or remove it.
+    *keep = KeepContainers::None;
+    *own_scope = Some(scope);
+    Ok(())
+}
+
+/// Checks a name that an image of `stack` is to get.
+///
+/// # Errors
+/// The name is not the stack's.
+pub fn check_name(stack: &str, name: &Reference) -> Result<()> {
+    if stack_images::stack_of(name) == Some(stack) {
+        return Ok(());
+    }
+    Err(BuildError::Forbidden(format!(
+        "the name `{}` does not belong to stack `{stack}`: use one that begins with `{}/{stack}/`",
+        name.familiar(),
+        stack_images::REGISTRY
+    )))
+}
+
+fn refuse(is_asked_for: bool, what: &str) -> Result<()> {
+    if is_asked_for { Err(refusal(what)) } else { Ok(()) }
+}
+
+fn refusal(what: &str) -> BuildError {
+    BuildError::Forbidden(format!(
+        "a build for a stack can't have {what}: leave that out, or have an admin build the image"
+    ))
+}
+
+/// Takes over only the settings that are known to be harmless.
+fn confined_host(asked: &HostConfig) -> Result<HostConfig> {
+    refuse(!asked.security_opt.is_empty(), "`--security-opt`")?;
+    refuse(!asked.cgroup_parent.is_empty(), "`--cgroup-parent`")?;
+    for limit in &asked.ulimits {
+        refuse(!ULIMITS.contains(&limit.name.as_str()), &format!("`--ulimit {}`", limit.name))?;
+    }
+    let network_mode = match &asked.network_mode {
+        NetworkMode::None => NetworkMode::None,
+        NetworkMode::Bridge => NetworkMode::Named(NETWORK.to_owned()),
+        other @ (NetworkMode::Host | NetworkMode::Container(_) | NetworkMode::Named(_)) => {
+            return Err(refusal(&format!("`--network {other}`")));
+        }
+    };
+    let limits = &asked.resources;
+    let resources = ResourceLimits {
+        memory_bytes: limits.memory_bytes,
+        memory_swap_bytes: limits.memory_swap_bytes,
+        cpu_shares: limits.cpu_shares,
+        cpu_quota: limits.cpu_quota,
+        cpu_period: limits.cpu_period,
+        cpuset_cpus: limits.cpuset_cpus.clone(),
+        cpuset_mems: limits.cpuset_mems.clone(),
+        ..ResourceLimits::default()
+    };
+    Ok(HostConfig {
+        network_mode,
+        resources,
+        extra_hosts: asked.extra_hosts.clone(),
+        shm_size_bytes: asked.shm_size_bytes,
+        ulimits: asked.ulimits.clone(),
+        ..HostConfig::default()
+    })
+}
+
+/// Prepares the node and `config` for a container of a build. It does nothing unless the build is confined.
+pub(crate) async fn prepare_container(
+    engine: &EngineHandle,
+    options: &BuildOptions,
+    config: &mut ContainerConfig,
+) -> Result<()> {
+    if options.scope.is_none() {
+        return Ok(());
+    }
+    config.owner = Owner::StackBuild;
+    if config.host.network_mode == NetworkMode::None || has_network(engine)? {
+        return Ok(());
+    }
+    let network = Network {
+        name: NETWORK.to_owned(),
+        driver: Driver::Bridge,
+        options: [(ICC.to_owned(), "false".to_owned())].into(),
+        ..Network::default()
+    };
+    match engine.network_create(NetworkCreate { network, ipv4: None, ipv6: None }).await {
+        // Another step may have been faster.
+        Err(err) if !has_network(engine)? => Err(err.into()),
+        _ => Ok(()),
+    }
+}
+
+fn has_network(engine: &EngineHandle) -> Result<bool> {
+    let Some(found) = engine.network_find(NETWORK)?.filter(|found| found.name == NETWORK) else {
+        return Ok(false);
+    };
+    if found.driver == Driver::Bridge && found.options.get(ICC).is_some_and(|on| on == "false") {
+        return Ok(true);
+    }
+    Err(BuildError::Forbidden(format!(
+        "this node has a network `{NETWORK}` that does not keep builds apart: an admin must remove it"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::CacheExport;
+    use shoal_model::spec::Ulimit;
+
+    fn confined(change: fn(&mut BuildOptions)) -> Result<BuildOptions> {
+        let mut options = BuildOptions::default();
+        change(&mut options);
+        let scope = BuildScope { stack: "shop".to_owned(), allowed: Vec::new() };
+        confine(&mut options, scope).map(|()| options)
+    }
+
+    #[track_caller]
+    fn refused(expected: &str, change: fn(&mut BuildOptions)) {
+        let Err(BuildError::Forbidden(message)) = confined(change) else { panic!("{expected}") };
+        assert!(message.contains(expected), "{message}");
+    }
+
+    fn name(text: &str) -> Reference {
+        Reference::parse(text).unwrap()
+    }
+
+    #[test]
+    fn a_build_gives_only_names_of_its_stack() {
+        refused("`postgres:latest`", |options| options.names.push(name("postgres")));
+        refused("`shop_x_y:latest`", |options| options.names.push(name("shop_x_y")));
+        refused("belong", |options| options.names.push(name("stack.invalid/shop_x/y")));
+        assert!(confined(|options| options.names.push(name("stack.invalid/shop/y"))).is_ok());
+    }
+
+    #[test]
+    fn a_build_gets_nothing_of_the_host_or_of_other_containers() {
+        refused("security.insecure", |options| options.allow_insecure = true);
+        refused("network.host", |options| options.allow_host_network = true);
+        refused("--network host", |options| options.host.network_mode = NetworkMode::Host);
+        refused("--network bank_default", |options| {
+            options.host.network_mode = NetworkMode::parse("bank_default");
+        });
+        refused("--network container:db", |options| {
+            options.host.network_mode = NetworkMode::parse("container:db");
+        });
+        refused("--cgroup-parent", |options| options.host.cgroup_parent = "/".to_owned());
+        refused("--security-opt", |options| {
+            options.host.security_opt.push("seccomp=unconfined".to_owned());
+        });
+        refused("--ulimit rtprio", |options| {
+            options.host.ulimits.push(Ulimit { name: "rtprio".to_owned(), soft: 99, hard: 99 });
+        });
+    }
+
+    #[test]
+    fn a_setting_that_is_not_known_to_be_harmless_never_reaches_a_step() {
+        let options = confined(|options| {
+            options.host.privileged = true;
+            options.host.binds.push("/:/host".to_owned());
+            options.keep = KeepContainers::All;
+        });
+        let options = options.unwrap();
+        let network_mode = NetworkMode::Named(NETWORK.to_owned());
+        assert_eq!(options.host, HostConfig { network_mode, ..HostConfig::default() });
+        assert_eq!(options.keep, KeepContainers::None);
+    }
+
+    #[test]
+    fn a_build_names_no_blob_by_its_digest_and_pushes_nothing() {
+        refused("layout", |options| {
+            let layout = NamedContext::parse("base", "oci-layout://0@sha256:1").unwrap();
+            options.contexts.insert("base".to_owned(), layout);
+        });
+        refused("--cache-from", |options| options.cache_from.push(format!("{LAYOUT_SCHEME}0")));
+        refused("--cache-to", |options| {
+            let place = CachePlace::Registry(name("localhost:5000/x"));
+            options.cache_to.push(CacheExport { place, has_all_stages: true, ignores_errors: true });
+        });
+        refused("push", |options| options.pushes = true);
+    }
+}

@@ -1,0 +1,52 @@
+//! Where a build takes an image from: this node, or a registry. All names in a build are looked up here.
+
+use crate::error::{BuildError, invalid};
+use crate::options::BuildOptions;
+use shoal_image::{Image, ImageStore, Reach, Reference};
+use shoal_model::stack_images::{name_in, parse_unambiguous, stack_of};
+
+/// The image of this node that a name or an id stands for, if the build may use it.
+pub(crate) fn local(store: &ImageStore, name: &str, options: &BuildOptions) -> Option<Image> {
+    let Some(scope) = &options.scope else { return store.resolve(name).ok() };
+    if let Some(own) = own(store, name, options) {
+        return Some(own);
+    }
+    let allowed = parse_unambiguous(name).filter(|reference| scope.allows(reference))?;
+    let image = store.resolve(name).ok()?;
+    (stack_of(&allowed).is_some() || image.is_in_repository_of(&allowed)).then_some(image)
+}
+
+/// An image of the stack that the build is confined to. The name may be the one that a Compose file has built it under.
+pub(crate) fn own(store: &ImageStore, name: &str, options: &BuildOptions) -> Option<Image> {
+    let stack = options.stack()?;
+    let renamed = Reference::parse(name).ok().and_then(|name| name_in(stack, &name).ok());
+    let names = renamed.map(|name| name.to_string()).into_iter().chain([name.to_owned()]);
+    names.filter_map(|name| store.resolve(&name).ok()).find(|image| image.stack() == Some(stack))
+}
+
+/// The servers that the build may download from.
+pub(crate) fn reach(options: &BuildOptions) -> Reach {
+    if options.scope.is_some() { Reach::Public } else { Reach::Anywhere }
+}
+
+/// The servers that the build may ask for the image `name`.
+pub(crate) fn registry_reach(options: &BuildOptions, name: &Reference) -> Reach {
+    let is_allowed = options.scope.as_ref().is_some_and(|scope| scope.allows(name));
+    if is_allowed { Reach::Anywhere } else { reach(options) }
+}
+
+/// The error for an image that no registry has given. It is the same whether or not this node has the image.
+pub(crate) fn unavailable(name: &str, options: &BuildOptions, why: impl ToString) -> BuildError {
+    let why = why.to_string();
+    let reference = parse_unambiguous(name).filter(|name| stack_of(name).is_none());
+    match (&options.scope, reference) {
+        (Some(scope), Some(reference)) if !scope.allows(&reference) => invalid(format!(
+            "{why}; a build for a stack takes other images only from public registries: if the cluster or a private \
+             registry has this one, an admin can run `shoal stack allow {} --image {}`",
+            scope.stack,
+            reference.familiar_name()
+        )),
+        (Some(scope), None) => invalid(format!("stack `{}` has no image `{name}`", scope.stack)),
+        _ => invalid(why),
+    }
+}
