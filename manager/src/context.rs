@@ -6,6 +6,7 @@ use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
 use crate::providers::Providers;
 use crate::rules::access::Gate;
+use crate::registries::Registries;
 use crate::rules::ingress_ports::Standings;
 use crate::rules::{Failure, IdSource};
 use crate::store::{State, Store};
@@ -48,6 +49,8 @@ pub struct Context {
     pub ingress: watch::Sender<Standings>,
     /// The clients of the providers of DNS and of floating addresses, with their limits of requests.
     pub providers: Providers,
+    /// `None` in a manager without a host.
+    pub registries: Option<Arc<dyn Registries>>,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not lose for ever.
@@ -80,6 +83,7 @@ impl Context {
             lost_quorum: watch::Sender::new(None),
             ingress: watch::Sender::default(),
             providers: Providers::default(),
+            registries: None,
             budgets: Budgets::default(),
             turns: Arc::default(),
             author: None,

@@ -47,6 +47,7 @@
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and registries through the
 //!   `Host` that the daemon supplies, and the decision itself is a pure function. A count that the autoscaler sets
 //!   creates no new version of the service, and a user's next spec does not reset it.
+//! * `registries` declares what the leader asks of registries: for that loop, and to confirm the images that deployers name.
 //!
 //! # Talking to nodes
 //!
@@ -138,6 +139,7 @@ pub mod providers;
 mod quorum;
 pub mod raft;
 mod records;
+pub mod registries;
 pub mod role_manager;
 pub mod rules;
 mod runner;

@@ -189,6 +189,7 @@ impl Manager {
             }
             let context = Context {
                 identity: options.connector.own_identity(),
+                registries: options.host.as_ref().map(|host| Arc::clone(&host.registries)),
                 ..Context::new(store, Arc::new(raft.clone()), options.clock, options.ids)
             };
             let alerts = QuorumAlerts::open(

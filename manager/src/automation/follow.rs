@@ -3,7 +3,8 @@
 //! Only registries are asked. An image that a node has made is never taken, so no node can start an update.
 
 use super::notes::{self, Field, News};
-use super::sources::{Registries, Sources};
+use super::sources::Sources;
+use crate::registries::Registries;
 use crate::context::Context;
 use crate::rules::{Failure, service};
 use crate::store::State;

@@ -13,7 +13,6 @@ mod notes;
 mod scale;
 mod sources;
 
-pub use sources::Registries;
 pub(crate) use sources::Sources;
 
 use crate::context::Context;

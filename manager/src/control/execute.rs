@@ -16,10 +16,11 @@ impl Context {
         caller: NodeId,
         access: &Access,
         credential: Option<CredentialId>,
-        request: ControlRequest,
+        mut request: ControlRequest,
         repeated: bool,
     ) -> Result<Vec<ControlResponse>, Failure> {
         let call = Call { context: self, state, caller, access, credential, repeated };
+        super::images::admit(call, &mut request).await?;
         let frames = match request {
             ControlRequest::FindService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::FindNode(it) => it.handle(call).await?.into_frames(),

@@ -21,6 +21,7 @@ pub mod forward;
 mod guards;
 mod handler;
 mod identity;
+mod images;
 mod labels;
 mod logins;
 mod network;

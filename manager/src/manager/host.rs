@@ -1,6 +1,7 @@
 //! What the daemon does for the manager that it runs.
 
-use crate::automation::{Registries, Sources};
+use crate::automation::Sources;
+use crate::registries::Registries;
 use crate::context::Context;
 use crate::events::{self, EventSink};
 use crate::nodes::{MeshAddresses, StoreDirectory};

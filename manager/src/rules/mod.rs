@@ -43,6 +43,7 @@ mod failure;
 pub(crate) mod guards;
 pub(crate) mod identities;
 mod ids;
+pub(crate) mod images;
 pub mod ingress_ports;
 pub(crate) mod judge;
 pub(crate) mod labels;

@@ -1,7 +1,8 @@
 //! Autoscaling and following a tag, beside a user who changes the same service.
 
 use super::{ID, World, spec};
-use crate::automation::{self, Registries, Sources};
+use crate::automation::{self, Sources};
+use crate::registries::Registries;
 use crate::consensus::{Consensus as _, Leadership};
 use crate::context::Context;
 use crate::testing::{CountingIds, ManualClock};
@@ -76,6 +77,14 @@ impl Registries for Scripted {
             return Err(RpcError::new(ErrorCode::NotFound, "manifest unknown"));
         }
         Ok(vec![platform(answers.architecture), platform("s390x")])
+    }
+
+    async fn confirm_public(&self, _: &Reference, _: Option<&str>) -> Result<(), RpcError> {
+        Err(down())
+    }
+
+    async fn confirm_allowed(&self, _: &Reference, _: Option<&str>) -> Result<(), RpcError> {
+        Err(down())
     }
 }
 

@@ -249,6 +249,8 @@ async fn update(
     // A spec that was read and written back has none: they are never shown.
     let kept =
         if auth_from_previous { stored.previous_spec.as_deref() } else { Some(&stored.spec) };
+    // For others the leader adds them, once it has seen what their own credentials can pull.
+    let kept = kept.filter(|_| api.caller.is_admin());
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     if !rollback {
         warnings.extend(local_warnings(&api, &spec, Some(&stored.spec)).await);

@@ -1,9 +1,10 @@
-//! Asks registries for the leader, which follows the tags of images.
+//! Asks registries for the leader, which follows the tags of images and confirms those that deployers name.
 
 use async_trait::async_trait;
+use shoal_agent::images::Spread;
 use shoal_engine::EngineHandle;
-use shoal_image::{Digest, PullError, Reference, RegistryAuth, RegistryError};
-use shoal_manager::automation::Registries;
+use shoal_image::{Digest, PullError, Reach, Reference, RegistryAuth, RegistryError};
+use shoal_manager::registries::Registries;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::spec::Platform;
@@ -11,6 +12,7 @@ use shoal_model::spec::Platform;
 /// Uses the engine's mirrors, proxies and certificates.
 pub(super) struct EngineRegistries {
     pub(super) engine: EngineHandle,
+    pub(super) spread: Spread,
 }
 
 #[async_trait]
@@ -28,6 +30,24 @@ impl Registries for EngineRegistries {
         let found = self.engine.image_store().distribution(name, credentials(auth)).await;
         found.map(|image| image.platforms).map_err(|err| refusal(&err))
     }
+
+    async fn confirm_public(&self, name: &Reference, auth: Option<&str>) -> Result<(), RpcError> {
+        let store = self.engine.image_store();
+        let found = store.distribution_within(Reach::Public, name, credentials(auth)).await;
+        found.map(drop).map_err(|err| refusal(&err))
+    }
+
+    async fn confirm_allowed(&self, name: &Reference, auth: Option<&str>) -> Result<(), RpcError> {
+        let here = self.engine.image_inspect(&name.to_string());
+        if here.is_ok_and(|image| image.is_in_repository_of(name)) {
+            return Ok(());
+        }
+        let made = self.spread.resolve(name.without_digest(), credentials(auth)).await;
+        if made.ok().flatten().is_some_and(|made| Some(&made.digest) == name.digest()) {
+            return Ok(());
+        }
+        self.platforms(name, auth).await.map(drop)
+    }
 }
 
 /// The API has checked the header before it was stored.
@@ -37,7 +57,7 @@ fn credentials(header: Option<&str>) -> Option<RegistryAuth> {
 
 /// The causes go only to the log, because they may quote a signed URL.
 fn refusal(err: &PullError) -> RpcError {
-    tracing::debug!(err = %chain(err), "failed to look up a tag that a service follows");
+    tracing::debug!(err = %chain(err), "failed to look up the image of a service");
     match err {
         PullError::Registry(RegistryError::UnknownImage { .. }) => {
             RpcError::new(ErrorCode::NotFound, err.to_string())

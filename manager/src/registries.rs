@@ -1,0 +1,41 @@
+//! What the leader asks of registries, through the node that it runs on.
+
+use async_trait::async_trait;
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use shoal_model::rpc::RpcError;
+use shoal_model::spec::Platform;
+
+/// Looks up images with the node's settings for registries. `auth` is [`shoal_model::ServiceSpec::registry_auth`]. The
+/// messages of errors are shown to all users.
+#[async_trait]
+pub trait Registries: Send + Sync {
+    /// The digest that the tag of `name` has in its registry.
+    ///
+    /// # Errors
+    /// The registry does not tell.
+    async fn tag_digest(&self, name: &Reference, auth: Option<&str>) -> Result<Digest, RpcError>;
+
+    /// The platforms of the image that `name` pins, according to its registry.
+    ///
+    /// # Errors
+    /// The registry does not tell. The code is `NotFound` if it has no such image.
+    async fn platforms(
+        &self,
+        name: &Reference,
+        auth: Option<&str>,
+    ) -> Result<Vec<Platform>, RpcError>;
+
+    /// Confirms that a registry on the internet gives the image that `name` pins to `auth`. Nothing that the cluster has
+    /// counts.
+    ///
+    /// # Errors
+    /// It does not, or its address is not public.
+    async fn confirm_public(&self, name: &Reference, auth: Option<&str>) -> Result<(), RpcError>;
+
+    /// Confirms that the digest of `name` is of an image of that repository, in the cluster or in any registry.
+    ///
+    /// # Errors
+    /// Neither has it there.
+    async fn confirm_allowed(&self, name: &Reference, auth: Option<&str>) -> Result<(), RpcError>;
+}
