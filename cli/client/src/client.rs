@@ -48,8 +48,8 @@ pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 enum FarEnd {
     /// The execs and files of the task with this id.
     Task(String),
-    /// The builds of the node with this id.
-    Builder(String),
+    /// The builds of the node with this id, perhaps only those for one stack.
+    Builder(String, v1::image::BuildQuery),
 }
 
 /// The address of one daemon. Any number of its requests may be under way at once.
@@ -194,16 +194,16 @@ impl Client {
     }
 
     /// A client for the builds of the node with this id, through this client's manager.
-    pub(crate) fn of_builder(&self, id: &str) -> Self {
-        Self { far_end: Some(FarEnd::Builder(id.to_owned())), ..self.clone() }
+    pub(crate) fn of_builder(&self, id: &str, query: v1::image::BuildQuery) -> Self {
+        Self { far_end: Some(FarEnd::Builder(id.to_owned(), query)), ..self.clone() }
     }
 
     async fn tunnel_to(&self, far_end: &FarEnd) -> Result<TokioIo<Upgraded>> {
         match far_end {
             FarEnd::Task(id) => self.tunnel(id, None).await,
-            FarEnd::Builder(id) => {
+            FarEnd::Builder(id, query) => {
                 let manager = Self { far_end: None, ..self.clone() };
-                manager.v1(&v1::build_plan::BUILDER_TUNNEL, &[id]).raw().upgrade().await
+                manager.v1(&v1::build_plan::BUILDER_TUNNEL, &[id]).query(query).raw().upgrade().await
             }
         }
     }

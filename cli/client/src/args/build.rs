@@ -28,6 +28,9 @@ pub(crate) struct BuildArgs {
     /// Name for the image: NAME[:TAG]
     #[arg(short, long)]
     pub(crate) tag: Vec<String>,
+    /// Build for this stack, as all but admins must. The names become stack.invalid/STACK/NAME
+    #[arg(long, value_name = "STACK")]
+    pub(crate) stack: Option<String>,
     /// The Dockerfile, or - for standard input (default: CONTEXT/Dockerfile)
     #[arg(short, long)]
     pub(crate) file: Option<String>,

@@ -20,6 +20,8 @@ use flate2::write::GzEncoder;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
+use shoal_model::reference::Reference;
+use shoal_model::stack_images;
 use shoal_tree::local::Root;
 use shoal_tree::{Entry, IgnoreRules, Kind, Packer, is_archive, read_archive};
 use shoal_wire::docker::progress::{Aux, Message};
@@ -37,6 +39,7 @@ const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 const SECRETS_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
+    let args = &with_names_of_stack(args)?;
     if args.check || args.call.as_deref().is_some_and(|name| name != "build") {
         return with_changes_first(async |upload| check_once(client, args, upload).await).await;
     }
@@ -80,6 +83,20 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         }
     }
     if style(args) == "quiet" && !takes_stdout { print(&format!("{id}\n")) } else { Ok(()) }
+}
+
+fn with_names_of_stack(args: &BuildArgs) -> Result<BuildArgs> {
+    let Some(stack) = &args.stack else { return Ok(args.clone()) };
+    let tag = args.tag.iter().map(|name| name_in_stack(stack, name)).collect::<Result<_>>()?;
+    Ok(BuildArgs { tag, ..args.clone() })
+}
+
+/// The name that an image gets if it is built for `stack` as `name`.
+pub(crate) fn name_in_stack(stack: &str, name: &str) -> Result<String> {
+    let own = Reference::parse(name).and_then(|name| stack_images::name_in(stack, &name));
+    own.map(|own| own.familiar()).map_err(|err| {
+        CliError::Refused(format!("an image of stack `{stack}` can't be named after `{name}`: {err}"))
+    })
 }
 
 /// The kind of output.
@@ -281,6 +298,7 @@ fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
         }
     }
     Ok(json!({
+        "stack": args.stack,
         "target": args.target,
         "skipunused": true,
         "buildargs": variables,

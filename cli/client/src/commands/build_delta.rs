@@ -1,5 +1,6 @@
 //! Sends the context of a build to a far daemon as its differences from the last one, which that daemon has kept.
 
+use super::build_parts::query;
 use crate::args::build::BuildArgs;
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
@@ -37,7 +38,8 @@ impl KeptContext {
         let name = name(args)?;
         // A Dockerfile from standard input could not be read for a second attempt.
         let is_repeatable = args.file.as_deref() != Some("-");
-        let mut answer = client.v1(&KEPT_CONTEXT, &[name.as_str()]).raw().chunks().await.ok()?;
+        let call = client.v1(&KEPT_CONTEXT, &[name.as_str()]).query(&query(args));
+        let mut answer = call.raw().chunks().await.ok()?;
         let mut fingerprints = Vec::new();
         while upload == Upload::Changes
             && is_repeatable

@@ -9,6 +9,7 @@ use shoal_wire::docker::image::ImageInspect;
 use shoal_wire::v1::build_plan::{
     BuildPart, BuildPlan, COMBINE, Combination, PLAN_BUILDS, WantedBuild, WantedBuilds,
 };
+use shoal_wire::v1::image::BuildQuery;
 
 /// Asks for the plan of each build. A daemon without that route builds everything by itself.
 pub(super) async fn plans(client: &Client, builds: Vec<WantedBuild>) -> Result<Vec<BuildPlan>> {
@@ -73,7 +74,8 @@ impl Parts {
         let asking: Vec<_> =
             self.list.iter().zip(ids).map(|(part, id)| part.manifest(id)).collect();
         let manifests = try_join_all(asking).await?;
-        Ok(client.v1(&COMBINE, &[]).body(&Combination { manifests, tags }).send().await?.id)
+        let query = self.list.first().map(|part| query(&part.args)).unwrap_or_default();
+        Ok(client.v1(&COMBINE, &[]).query(&query).body(&Combination { manifests, tags }).send().await?.id)
     }
 }
 
@@ -82,7 +84,7 @@ impl Part {
         let platform = &part.platform;
         let (client, title) = match &part.node {
             Some(node) => {
-                (client.of_builder(&node.id), format!("{platform} on node {}", node.name))
+                (client.of_builder(&node.id, query(args)), format!("{platform} on node {}", node.name))
             }
             None => (client.clone(), platform.clone()),
         };
@@ -114,6 +116,11 @@ impl Part {
         let missing = || CliError::Protocol(format!("the builder names no manifest of image {id}"));
         descriptor.map(|found| found.digest).ok_or_else(missing)
     }
+}
+
+/// Names the stack of a build to the routes that serve it.
+pub(super) fn query(args: &BuildArgs) -> BuildQuery {
+    BuildQuery { stack: args.stack.clone() }
 }
 
 /// What the user has asked for that only a single builder can give.

@@ -2,6 +2,7 @@
 //! has the results combined.
 
 use super::endpoint::{Endpoint, Method};
+use super::image::BuildQuery;
 use crate::define::objects;
 use crate::docker::task_spec::Platform;
 
@@ -10,14 +11,14 @@ pub const PLAN_BUILDS: Endpoint<Vec<BuildPlan>, (), WantedBuilds> = Endpoint::ne
     "/builds/plan",
     "Tells for which platforms each image is to be built, and on which nodes. It changes nothing.",
 );
-pub const BUILDER_TUNNEL: Endpoint<()> = Endpoint::new(
+pub const BUILDER_TUNNEL: Endpoint<(), BuildQuery> = Endpoint::new(
     Method::Post,
     "/builders/{name}/tunnel",
     "Turns the connection into a tunnel to the routes for builds of a manager, or of a worker with the label `shoal.builder`.",
 )
 .status(101)
 .headers(&[("Upgrade", "Must be `tcp`.")]);
-pub const COMBINE: Endpoint<Combined, (), Combination> = Endpoint::new(
+pub const COMBINE: Endpoint<Combined, BuildQuery, Combination> = Endpoint::new(
     Method::Post,
     "/images/combine",
     "Brings images that nodes have built to this manager, and makes one image with all their platforms.",

@@ -23,7 +23,7 @@ pub const SECOND_COPY: Endpoint<SecondCopy> = Endpoint::new(
     "/services/{name}/second-copy",
     "Tells whether those images of a service that no registry has are on at least two nodes.",
 );
-pub const KEPT_CONTEXT: Endpoint<Binary> = Endpoint::new(
+pub const KEPT_CONTEXT: Endpoint<Binary, BuildQuery> = Endpoint::new(
     Method::Get,
     "/build/contexts/{name}",
     "Returns the fingerprints of the build context that the node has kept under this name, or nothing. `POST /build` \
@@ -54,6 +54,15 @@ pub const DELETE_MANIFEST: Endpoint<Deleted, ImageQuery> =
 pub struct ImageQuery {
     /// An image reference, such as `registry.example.com/shop:2`.
     pub name: String,
+}
+
+/// The parameters of the routes that serve a build.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BuildQuery {
+    /// The stack that the build is for. Only an admin may leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 /// The outcome of bringing an image to the nodes.

@@ -1,10 +1,11 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
+use super::image_rights::{build_scope, build_stack, is_confined, session_key};
 use crate::caller::Permission::Write;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::edge::table::{Route, post};
-use crate::edge::v1::v1_raw;
+use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use futures_util::{FutureExt as _, TryFutureExt as _};
+use http::{HeaderMap, StatusCode, Uri};
 use serde_json::Value;
 use shoal_build::buildkit::export::export;
 use shoal_build::buildkit::job::{BuildRequest, Job};
@@ -39,7 +41,7 @@ use shoal_spawn::JoinHandle;
 use shoal_wire::docker::progress::{self as wire, Aux, Message};
 use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
 use shoal_wire::go::non_empty;
-use shoal_wire::v1::image::KEPT_CONTEXT;
+use shoal_wire::v1::image::{BuildQuery, KEPT_CONTEXT};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -51,37 +53,36 @@ const EVENTS_MAX: usize = 64;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/build", Write.admin(), build),
+        post("/build", Write.deployer(), build),
         post("/build/cancel", Write.admin(), cancel),
         post("/build/prune", Write.admin(), prune),
         // Fingerprints can confirm a guess about the files.
-        v1_raw(&KEPT_CONTEXT, Write.admin(), kept_context),
+        v1_raw(&KEPT_CONTEXT, Write.deployer(), kept_context),
     ]
 }
 
-async fn kept_context(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
-    let fingerprints = api.builder.kept_context(&name).await?;
+async fn kept_context(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
+    let BuildQuery { stack } = query(&uri)?;
+    let stack = build_stack(&api, stack.as_deref(), &[])?;
+    let fingerprints = api.builder.kept_context(stack.as_deref(), &name).await?;
     Ok(([(http::header::CONTENT_TYPE, "application/octet-stream")], fingerprints).into_response())
 }
 
 async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiResult {
-    let id = params.get("buildid").map_or_else(random_id, str::to_owned);
+    let id = build_id(&api, &params)?;
     if let Some(id) = id.strip_prefix("upload-request:") {
         return offer_upload(&api, id, Box::new(body_reader(request))).await;
     }
-    let mut options = build_in::options(&params, request.headers())?;
-    let wanted = BuildRequest {
-        session: params.text("session"),
-        exporters: build_in::outputs(&params)?,
-        credentials: options.credentials.clone(),
-        ..BuildRequest::default()
-    };
-    let job = Job::new(id, wanted, api.stopping.child_token());
+    let (mut options, job) = read_request(&api, id, &params, request.headers())?;
     // The body is dropped when the client leaves.
     let guard = job.cancel.clone().drop_guard();
     let session = solve::session(&api.buildkit, &job).await?;
     solve::complete(&mut options, &job, session.clone())?;
-    let source = source(&api, &job, &params, request).await?;
+    let stack = build_stack(&api, params.get("stack"), &options.names)?;
+    if let Some(stack) = &stack {
+        shoal_build::confine(&mut options, build_scope(&api, stack.clone()).await?)?;
+    }
+    let source = source(&api, &job, stack.as_deref(), &params, request).await?;
     options.dockerfile_directory =
         matches!(source, ContextSource::Directory(_)).then(|| "dockerfile".to_owned());
     let names = options.names.clone();
@@ -125,9 +126,44 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     Ok(answer(steps.chain(end.flat_map(stream::iter)).boxed()))
 }
 
+/// The id by which other requests refer to a build. A confined caller can't choose it, and so meets no build of others.
+fn build_id(api: &Api, params: &Params) -> ApiResult<String> {
+    if !is_confined(api) {
+        return Ok(params.get("buildid").map_or_else(random_id, str::to_owned));
+    }
+    if params.get("version") == Some("2") {
+        return Err(no_buildkit());
+    }
+    Ok(random_id())
+}
+
+/// The refusal of BuildKit's protocol to a caller who is not an admin.
+pub(super) fn no_buildkit() -> ApiError {
+    let message = "permission denied: only an admin builds with BuildKit's protocol: use `shoal stack deploy` or \
+                   `shoal build --stack STACK`, or set DOCKER_BUILDKIT=0";
+    ApiError::new(StatusCode::FORBIDDEN, message)
+}
+
+fn read_request(
+    api: &Api,
+    id: String,
+    params: &Params,
+    headers: &HeaderMap,
+) -> ApiResult<(BuildOptions, Arc<Job>)> {
+    let options = build_in::options(params, headers)?;
+    let wanted = BuildRequest {
+        session: session_key(api, &params.text("session")),
+        exporters: build_in::outputs(params)?,
+        credentials: options.credentials.clone(),
+        ..BuildRequest::default()
+    };
+    Ok((options, Job::new(id, wanted, api.stopping.child_token())))
+}
+
 async fn source(
     api: &Api,
     job: &Job,
+    stack: Option<&str>,
     params: &Params,
     request: Request,
 ) -> ApiResult<ContextSource> {
@@ -146,7 +182,7 @@ async fn source(
         None => {
             let body: Archive = Box::new(body_reader(request));
             ContextSource::Archive(match params.get("delta") {
-                Some(name) => api.builder.apply_delta(name, body).await?,
+                Some(name) => api.builder.apply_delta(stack, name, body).await?,
                 None => body,
             })
         }
@@ -411,7 +447,7 @@ pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<Cac
     let select = selection(params)?;
     let keep_bytes = bytes_to_keep(api, params).await?;
     let removed = api.builder.prune(PruneOptions { select: &select, keep_bytes }).await?;
-    api.engine_unchecked().emit_prune_event(EventType::Builder, own_bytes(&removed)).await;
+    api.engine()?.emit_prune_event(EventType::Builder, own_bytes(&removed)).await;
     Ok(removed)
 }
 
@@ -455,7 +491,7 @@ async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
     let bytes = |name| params.number::<u64>(name).map(|bytes| bytes.filter(|bytes| *bytes > 0));
     let mut most = bytes("max-used-space")?;
     if let Some(wanted) = bytes("min-free-space")? {
-        let disk = nix::sys::statvfs::statvfs(&api.engine_unchecked().options().data_root);
+        let disk = nix::sys::statvfs::statvfs(&api.engine()?.options().data_root);
         let disk = disk
             .map_err(|err| ApiError::internal(format!("failed to read the free space: {err}")))?;
         let own = own_bytes(&api.builder.usage().await?);

@@ -1,5 +1,6 @@
 //! Builds in a cluster of several architectures: the plan, and the image that is made of the platforms' results.
 
+use super::image_rights::build_stack;
 use crate::caller::Permission::Write;
 use crate::cluster::{ask, require_manager};
 use crate::convert::image_in::target_platform;
@@ -15,8 +16,10 @@ use shoal_image::{Digest, Form, Image, ImageLease, Reference, Removal, Role, mac
 use shoal_model::control::request::PlanBuilds;
 use shoal_model::control::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::name_in;
 use shoal_model::{Node, level};
 use shoal_wire::docker::task_spec as docker;
+use shoal_wire::v1::image::BuildQuery;
 use shoal_wire::v1::build_plan::{self as wire, COMBINE, Combination, Combined, PLAN_BUILDS};
 
 /// The name under which a platform from another node is listed until it is part of the whole image.
@@ -24,7 +27,7 @@ const PART_NAME: &str = "shoal-build-part";
 const HOLDER: &str = "a build";
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&PLAN_BUILDS, Write.admin(), plan), v1(&COMBINE, Write.admin(), combine)]
+    vec![v1(&PLAN_BUILDS, Write.deployer(), plan), v1(&COMBINE, Write.deployer(), combine)]
 }
 
 async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire::BuildPlan>> {
@@ -83,7 +86,7 @@ fn write_plan(BuildPlan { parts, warnings }: BuildPlan) -> wire::BuildPlan {
     wire::BuildPlan { parts: parts.into_iter().map(part).collect(), warnings }
 }
 
-async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
+async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combined> {
     let Combination { manifests, tags } = call.body;
     if !(1..=PLATFORMS_MAX).contains(&manifests.len()) {
         return Err(ApiError::field("Manifests", format!("expected 1 to {PLATFORMS_MAX} digests")));
@@ -92,9 +95,16 @@ async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
         manifests.iter().map(|text| text.parse::<Digest>()).collect::<Result<Vec<_>, _>>();
     let manifests = manifests.map_err(|err| ApiError::field("Manifests", err))?;
     let names = tags.iter().map(|tag| shoal_engine::new_tag(tag)).collect::<Result<Vec<_>, _>>()?;
-    let part_name =
+    let mut part_name =
         Reference::parse(PART_NAME).map_err(|err| ApiError::internal(err.to_string()))?;
-    let parts = join_all(manifests.iter().map(|manifest| part(&api, &part_name, manifest))).await;
+    let stack = build_stack(&api, call.query.stack.as_deref(), &names)?;
+    let stack = stack.as_deref();
+    if let Some(stack) = stack {
+        names.iter().try_for_each(|name| shoal_build::check_name(stack, name))?;
+        part_name = name_in(stack, &part_name).map_err(|err| ApiError::field("stack", err))?;
+    }
+    let parts = manifests.iter().map(|manifest| part(&api, stack, &part_name, manifest));
+    let parts = join_all(parts).await;
     let combined = assemble(&api, parts, names).await;
     for manifest in manifests {
         let name = part_name.with_digest(manifest).familiar();
@@ -112,8 +122,8 @@ async fn combine(api: Api, call: V1<(), Combination>) -> ApiResult<Combined> {
     combined
 }
 
-/// The image with this manifest, which is fetched if another node has it.
-async fn part(api: &Api, name: &Reference, manifest: &Digest) -> ApiResult<(Image, ImageLease)> {
+/// The image with this manifest, which is fetched if another node has it. With a `stack`, it must have been built for that.
+async fn part(api: &Api, stack: Option<&str>, name: &Reference, manifest: &Digest) -> ApiResult<(Image, ImageLease)> {
     let store = api.engine_unchecked().image_store();
     if store.pinned(manifest).is_none() {
         api.images.collect_image(name.clone(), manifest.clone()).await?;
@@ -121,6 +131,9 @@ async fn part(api: &Api, name: &Reference, manifest: &Digest) -> ApiResult<(Imag
     let gone = || ApiError::not_found(format!("image {manifest} was removed during the build"));
     let id = store.pinned(manifest).ok_or_else(gone)?;
     let image = api.engine_unchecked().image_inspect(&id.to_string())?;
+    if let Some(stack) = stack.filter(|stack| image.stack() != Some(*stack)) {
+        return Err(ApiError::not_found(format!("stack `{stack}` has no image {manifest}")));
+    }
     let lease = store.lease(&image, HOLDER).map_err(|_| gone())?;
     Ok((image, lease))
 }

@@ -1,6 +1,7 @@
 //! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
 
-use super::build::{cache_type, prune_cache, selection};
+use super::build::{cache_type, no_buildkit, prune_cache, selection};
+use super::image_rights::{is_confined, session_key};
 use crate::caller::Permission::Write;
 use crate::edge::table::{self, Route, post};
 use crate::error::{ApiError, ApiResult};
@@ -26,8 +27,9 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        post("/grpc", Write.admin(), grpc),
-        post("/session", Write.admin(), session),
+        // Only an admin's calls are served. buildx shows why a call is refused, but not why an upgrade is.
+        post("/grpc", Write.deployer(), grpc),
+        post("/session", Write.deployer(), session),
         table::grpc(Write.admin(), serve_grpc),
     ]
 }
@@ -37,7 +39,7 @@ async fn grpc(State(api): State<Api>, request: Request) -> ApiResult {
 }
 
 async fn session(State(api): State<Api>, request: Request) -> ApiResult {
-    let id = grpc::header(request.headers(), SESSION_HEADER).to_owned();
+    let id = session_key(&api, grpc::header(request.headers(), SESSION_HEADER));
     let host = async move |connection| {
         if let Err(err) = api.buildkit.host_session(&id, connection, &api.stopping).await {
             tracing::debug!(%err, "the session of a build was refused");
@@ -75,6 +77,9 @@ fn serve_grpc(api: Api, connection: Box<dyn Connection>) -> BoxFuture<'static, (
 }
 
 async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {
+    if is_confined(&api) {
+        return Err(no_buildkit().into());
+    }
     let path = std::mem::take(&mut call.path);
     match path.rsplit_once('/').unwrap_or_default() {
         ("/moby.buildkit.v1.Control", "DiskUsage") => {

@@ -1,5 +1,6 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
+use super::image_rights::{deploys, is_allowed, is_confined};
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::require_manager;
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
@@ -18,8 +19,9 @@ use futures_util::{Stream, StreamExt};
 use http::{HeaderMap, StatusCode};
 use shoal_engine::EngineError;
 use shoal_http::RequestError;
-use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth};
+use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reach, Reference, RegistryAuth};
 use shoal_model::Node;
+use shoal_model::stack_images::stack_of;
 use shoal_wire::docker::image::{DistributionInspect, SearchResult};
 use shoal_wire::docker::progress::Message;
 use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
@@ -33,8 +35,8 @@ pub(super) fn routes() -> Vec<Route> {
         post("/images/load", Write.admin(), load),
         get("/images/search", ReadSensitive.admin(), search),
         get("/images/get", ReadSensitive.admin(), save_many),
-        get("/distribution/{*rest}", ReadSensitive.admin(), distribution),
-        v1(&PIN, ReadSensitive.admin(), pin),
+        get("/distribution/{*rest}", ReadSensitive.deployer(), distribution),
+        v1(&PIN, ReadSensitive.deployer(), pin),
     ]
 }
 
@@ -95,12 +97,42 @@ async fn resolve(
     name: &str,
     auth: Option<RegistryAuth>,
 ) -> ApiResult<DistributionInspect> {
+    if is_confined(api) {
+        return resolve_confined(api, name, auth).await;
+    }
     if let Ok(name) = Reference::parse(name)
         && let Some(found) = api.images.resolve_image(name, auth.clone()).await?
     {
         return Ok(image_out::distribution(&found));
     }
-    Ok(image_out::distribution(&api.engine_unchecked().image_distribution(name, auth).await?))
+    Ok(image_out::distribution(&api.engine()?.image_distribution(name, auth).await?))
+}
+
+/// For a caller who is not an admin, the cluster has only the images of its stacks and the allowed ones.
+async fn resolve_confined(
+    api: &Api,
+    name: &str,
+    auth: Option<RegistryAuth>,
+) -> ApiResult<DistributionInspect> {
+    let name = Reference::parse(name).map_err(|err| ApiError::bad_request(err.to_string()))?;
+    let may_use = deploys(api, stack_of(&name)) || is_allowed(api, &name).await?;
+    // The cluster would find any of its images by a digest, whatever the name in front of it.
+    if may_use
+        && name.digest().is_none()
+        && let Some(found) = api.images.resolve_image(name.clone(), auth.clone()).await?
+    {
+        return Ok(image_out::distribution(&found));
+    }
+    if stack_of(&name).is_some() {
+        return Err(EngineError::NoSuch { object: "image", name: name.familiar() }.into());
+    }
+    let reach = if may_use { Reach::Anywhere } else { Reach::Public };
+    let store = api.engine_unchecked().image_store();
+    match store.distribution_within(reach, &name, auth).await {
+        Ok(found) => Ok(image_out::distribution(&found)),
+        Err(err) if err.is_retryable() => Err(ApiError::internal(chain(&err))),
+        Err(err) => Err(ApiError::not_found(chain(&err))),
+    }
 }
 
 async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
@@ -132,7 +164,7 @@ async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> A
     let place = Reference::parse(&format!("{registry}/search"))
         .map_err(|err| ApiError::field("term", err))?;
     let found = api
-        .engine_unchecked()
+        .engine()?
         .image_store()
         .search(&place, term, limit, registry_auth(&headers))
         .await;
@@ -156,7 +188,7 @@ async fn save_many(State(api): State<Api>, params: Params) -> ApiResult {
 
 pub(super) async fn save(api: &Api, names: &[&str], params: &Params) -> ApiResult {
     let (_, tar) = api
-        .engine_unchecked()
+        .engine()?
         .image_save(names, &image_in::selected_platforms(params, "platform")?)
         .await?;
     Ok(tar_response(tar))
@@ -180,7 +212,7 @@ async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> A
     let auth = registry_auth(headers);
     let names = names_to_pull(api, with_tag(image, params), auth.as_ref()).await?;
     let (sink, progress) = mpsc::channel(PROGRESS_EVENTS_MAX);
-    let engine = api.engine_unchecked().clone();
+    let engine = api.engine()?.clone();
     let work = async move {
         for name in names {
             engine.image_pull(&name, platform.clone(), auth.clone(), sink.clone()).await?;
@@ -204,7 +236,7 @@ async fn names_to_pull(
         .filter(|name| name.tag().is_none() && name.digest().is_none());
     let Some(repository) = bare else { return Ok(vec![name]) };
     let tags =
-        api.engine_unchecked().image_store().tags(&repository, auth).await.map_err(PullError::from);
+        api.engine()?.image_store().tags(&repository, auth).await.map_err(PullError::from);
     let tags = tags.map_err(|err| {
         if err.is_retryable() {
             ApiError::internal(chain(&err))
@@ -239,7 +271,7 @@ async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiRe
     let quiet = params.flag_or("quiet", true);
     let tar = body_reader(request);
     let (sink, progress) = ProgressSink::channel();
-    let engine = api.engine_unchecked().clone();
+    let engine = api.engine()?.clone();
     let progress = progress_lines(progress).filter(move |_| std::future::ready(!quiet)).boxed();
     let work = async move {
         let mut lines = Vec::new();
@@ -272,7 +304,7 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
     } else {
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
-        let proxies = api.engine_unchecked().options().registries.borrow().proxies.clone();
+        let proxies = api.engine()?.options().registries.borrow().proxies.clone();
         let file =
             async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies, Reach::Anywhere).await };
         let file = file.await.map_err(|err| {
@@ -285,6 +317,6 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
         })?;
         Box::new(StreamReader::new(file.body))
     };
-    let image = api.engine_unchecked().image_import(tar, import).await?;
+    let image = api.engine()?.image_import(tar, import).await?;
     Ok(json_lines(api, stream::iter([Ok(Message::status(image.id.to_string()))])))
 }

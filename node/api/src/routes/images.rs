@@ -1,5 +1,6 @@
 //! The images of this node: list, inspect, tag, remove, prune.
 
+use super::image_rights::{self, deploys, is_confined};
 use super::image_transfer::save;
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::convert::image_in::{check_platform, selected_platform, switch, with_tag};
@@ -23,10 +24,10 @@ use shoal_wire::go::non_empty;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/images/json", Read.admin(), list),
+        get("/images/json", Read.deployer(), list),
         post("/images/prune", Write.admin(), prune),
         delete("/images/", Write.admin(), async || blank_name()),
-        get("/images/{*rest}", ReadSensitive.admin(), by_name),
+        get("/images/{*rest}", ReadSensitive.deployer(), by_name),
         on(None, "/images/{*rest}", Write.admin(), by_name),
     ]
 }
@@ -43,15 +44,10 @@ async fn by_name(
     params: Params,
     headers: HeaderMap,
 ) -> ApiResult {
-    let find = |name| -> ApiResult<Image> {
-        let image = api.engine_unchecked().image_inspect(name)?;
-        check_platform(name, &image, selected_platform(&params, "platform")?.as_ref())?;
-        Ok(image)
-    };
     match (method, rest.rsplit_once('/')) {
         (Method::DELETE, _) => remove(&api, &rest, &params).await,
         (Method::GET | Method::HEAD, Some((name, "json"))) => {
-            let image = find(name)?;
+            let image = find(&api, name, &params).await?;
             let mut out = image_out::inspect(&image, params.version);
             if params.version.since(48) && params.flag("manifests") {
                 let all = api
@@ -63,10 +59,11 @@ async fn by_name(
             Ok(Json(out).into_response())
         }
         (Method::GET, Some((name, "history"))) => {
+            let engine = api.engine()?;
             let parent = |image: &Image| {
-                api.engine_unchecked().image_inspect(&image.parent.as_ref()?.to_string()).ok()
+                engine.image_inspect(&image.parent.as_ref()?.to_string()).ok()
             };
-            let line: Vec<_> = std::iter::successors(Some(find(name)?), parent).collect();
+            let line: Vec<_> = std::iter::successors(Some(find(&api, name, &params).await?), parent).collect();
             Ok(Json(image_out::history(&line)).into_response())
         }
         (Method::GET, Some((name, "get"))) => save(&api, &[name], &params).await,
@@ -81,6 +78,12 @@ async fn by_name(
     }
 }
 
+async fn find(api: &Api, name: &str, params: &Params) -> ApiResult<Image> {
+    let image = image_rights::find(api, name).await?;
+    check_platform(name, &image, selected_platform(params, "platform")?.as_ref())?;
+    Ok(image)
+}
+
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     if params.version.since(54) && params.flag("identity") && !params.flag("manifests") {
         return Err(ApiError::bad_request("conflicting options: identity requires manifests=1"));
@@ -88,7 +91,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters =
         params.filters(&["before", "dangling", "label", "reference", "since", "until"])?;
     let dangling = switch(&filters, "dangling")?;
-    let (since, before) = period(&api, &filters)?;
+    let (since, before) = period(&api, &filters).await?;
     let old_filter = params.get("filter").filter(|_| params.version.before(41));
     let patterns =
         filters.get("reference").into_iter().flatten().map(String::as_str).chain(old_filter);
@@ -100,6 +103,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let containers =
         api.engine_unchecked().list(ListFilter { all: true, ..ListFilter::default() }).await?;
     let mut images = api.engine_unchecked().image_list();
+    images.retain(|image| !is_confined(&api) || deploys(&api, image.stack()));
     images.sort_by_key(|image| std::cmp::Reverse(image.created));
     let mut rows = Vec::new();
     for mut image in images.iter().cloned() {
@@ -137,6 +141,7 @@ fn manifests(
 ) -> Option<(Descriptor, Vec<Manifest>)> {
     let id = image.id.to_string();
     let users = containers.iter().filter(|info| info.image_id == id);
+    let users = users.filter(|_| !is_confined(api));
     let users: Vec<_> = users.map(|info| info.id.to_string()).collect();
     let all = api.engine_unchecked().image_store().variants(image).inspect_err(|err| {
         tracing::warn!(image = id, %err, "the manifest of an image can't be read");
@@ -146,15 +151,15 @@ fn manifests(
 }
 
 /// The times between which the filters want an image to be created.
-fn period(api: &Api, filters: &Filters) -> ApiResult<(Timestamp, Timestamp)> {
+async fn period(api: &Api, filters: &Filters) -> ApiResult<(Timestamp, Timestamp)> {
     let mut since = Timestamp(i64::MIN);
     let mut before = Timestamp(i64::MAX);
     let values = |key| filters.get(key).into_iter().flatten();
     for name in values("since") {
-        since = since.max(api.engine_unchecked().image_inspect(name)?.created);
+        since = since.max(image_rights::find(api, name).await?.created);
     }
     for name in values("before") {
-        before = before.min(api.engine_unchecked().image_inspect(name)?.created);
+        before = before.min(image_rights::find(api, name).await?.created);
     }
     for text in values("until") {
         before = before
@@ -197,7 +202,7 @@ async fn tag(api: &Api, name: &str, params: &Params) -> ApiResult {
     let Some(repo) = params.get("repo") else {
         return Err(ApiError::bad_request("`repo` is required: the new name"));
     };
-    api.engine_unchecked().image_tag(name, &with_tag(repo, params)).await?;
+    api.engine()?.image_tag(name, &with_tag(repo, params)).await?;
     Ok(StatusCode::CREATED.into_response())
 }
 
@@ -206,7 +211,7 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
         return Err(blank_name());
     }
     if let Some(platform) = selected_platform(params, "platforms")? {
-        check_platform(name, &api.engine_unchecked().image_inspect(name)?, Some(&platform))?;
+        check_platform(name, &api.engine()?.image_inspect(name)?, Some(&platform))?;
     }
     let how = Removal {
         force: params.flag("force"),
@@ -214,7 +219,7 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
         needed: api.images.needs().await?.images,
         ..Removal::default()
     };
-    Ok(Json(image_out::removed(&api.engine_unchecked().image_remove(name, how).await?))
+    Ok(Json(image_out::removed(&api.engine()?.image_remove(name, how).await?))
         .into_response())
 }
 
@@ -228,7 +233,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
             && labels_allow_pruning(&image_out::labels(image), &filters)
     };
     let needs = api.images.needs().await?;
-    let (steps, reclaimed) = api.engine_unchecked().prune_images(&select, needs).await?;
+    let (steps, reclaimed) = api.engine()?.prune_images(&select, needs).await?;
     let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
 }

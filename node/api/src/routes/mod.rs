@@ -21,6 +21,7 @@ mod follow;
 mod gather;
 mod image_commit;
 mod image_push;
+mod image_rights;
 mod image_transfer;
 mod images;
 mod ingress;

@@ -1,6 +1,7 @@
 //! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
 //! It also joins a client to the builder of another node.
 
+use super::image_rights::{build_scope, build_stack};
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::edge::table::Route;
@@ -22,6 +23,7 @@ use shoal_queries::questions::ReachTask;
 use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
 use shoal_wire::v1::build_plan::BUILDER_TUNNEL;
+use shoal_wire::v1::image::BuildQuery;
 use shoal_wire::v1::service::{CHOOSE_TASK, ChosenTask, TUNNEL, TunnelQuery};
 use std::cmp::Reverse;
 use std::pin::pin;
@@ -34,7 +36,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&CHOOSE_TASK, Read.viewer(), choose),
         v1_raw(&TUNNEL, Write.deployer(), tunnel),
-        v1_raw(&BUILDER_TUNNEL, Write.admin(), builder_tunnel),
+        v1_raw(&BUILDER_TUNNEL, Write.deployer(), builder_tunnel),
     ]
 }
 
@@ -91,7 +93,11 @@ async fn builder_tunnel(
     mut request: Request,
 ) -> ApiResult {
     let upgrade = upgrade_of(&mut request)?;
-    query::<()>(request.uri())?;
+    let BuildQuery { stack } = query(request.uri())?;
+    let target = match build_stack(&api, stack.as_deref(), &[])? {
+        Some(stack) => Target::StackBuilder(build_scope(&api, stack).await?),
+        None => Target::Builder,
+    };
     let node = cluster::node(&api, &name).await?.node;
     let name = node.display_name();
     if !node.is_builder() {
@@ -107,7 +113,7 @@ async fn builder_tunnel(
     }
     let request = ReachRequest {
         task_id: TaskId::from_bits(0),
-        target: Target::Builder,
+        target,
         author: api.author(),
         purpose: None,
     };

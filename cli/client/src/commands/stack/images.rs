@@ -10,6 +10,7 @@ use crate::error::{CliError, Result};
 use futures_util::future;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::reference::Reference;
+use shoal_model::stack_images::stack_of;
 use shoal_wire::docker::image::ImageInspect;
 use shoal_wire::docker::service as docker;
 use shoal_wire::docker::task_spec::Platform;
@@ -56,11 +57,13 @@ pub(super) fn arguments(build: &Build) -> BuildArgs {
     let ulimit = |Ulimit { name, soft, hard }: &Ulimit| format!("{name}={soft}:{hard}");
     let usual = variable("DOCKER_DEFAULT_PLATFORM").filter(|_| build.platforms.is_empty());
     let platforms = build.platforms.iter().chain(&usual).flat_map(|it| it.split(','));
+    let first_name = build.tags.first().and_then(|name| Reference::parse(name).ok());
     BuildArgs {
         context: build.context.clone(),
         file: build.file.clone(),
         dockerfile: build.dockerfile.clone(),
         tag: build.tags.clone(),
+        stack: first_name.as_ref().and_then(stack_of).map(str::to_owned),
         target: build.target.clone(),
         build_arg: pairs(&build.args),
         label: pairs(&build.labels),

@@ -1,0 +1,118 @@
+//! Which images a caller who is not an admin may build and see. See docs/reference/images-of-stacks.md.
+//!
+//! Builds and images never pass through the leader, so their routes ask here.
+
+use crate::caller::Confinement;
+use crate::cluster::ask;
+use crate::error::{ApiError, ApiResult};
+use crate::state::Api;
+use http::StatusCode;
+use shoal_engine::EngineError;
+use shoal_image::{Image, Reference};
+use shoal_model::access::Role;
+use shoal_model::access::allowance::Allowed;
+use shoal_model::control::request::ListAllowances;
+use shoal_model::rpc::RpcError;
+use shoal_model::stack_images::{self, BuildScope, REGISTRY, parse_unambiguous, stack_of};
+
+/// Whether the caller is kept to the images of its stacks.
+pub(super) fn is_confined(api: &Api) -> bool {
+    !api.caller.is_admin() || tunnel_scope(api).is_some()
+}
+
+/// What the manager at the other end of a tunnel has confined its client to.
+fn tunnel_scope(api: &Api) -> Option<&BuildScope> {
+    match api.caller.confinement.as_ref()? {
+        Confinement::Builds(scope) => scope.as_deref(),
+        Confinement::Task(_) | Confinement::UnprivilegedTask(_) => None,
+    }
+}
+
+/// Whether the caller may build for `stack`, and look at the results.
+pub(super) fn deploys(api: &Api, stack: Option<&str>) -> bool {
+    match tunnel_scope(api) {
+        Some(scope) => stack == Some(scope.stack.as_str()),
+        None => api.caller.access.require(Role::Deployer, stack).is_ok(),
+    }
+}
+
+/// The stack that a build is for: the one that the caller has `named`, or else that of the image's first name. Only an
+/// admin builds for none.
+pub(super) fn build_stack(
+    api: &Api,
+    named: Option<&str>,
+    names: &[Reference],
+) -> ApiResult<Option<String>> {
+    if let Some(scope) = tunnel_scope(api) {
+        return Ok(Some(scope.stack.clone()));
+    }
+    match named.or(names.first().and_then(stack_of)) {
+        Some(stack) => {
+            api.caller.access.require(Role::Deployer, Some(stack)).map_err(RpcError::from)?;
+            Ok(Some(stack.to_owned()))
+        }
+        None if api.caller.is_admin() => Ok(None),
+        None => Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            format!(
+                "permission denied: `{}` builds only for a stack: use `shoal stack deploy`, `shoal build --stack STACK`, \
+                 or a name that begins with `{REGISTRY}/STACK/`",
+                api.caller.name
+            ),
+        )),
+    }
+}
+
+/// The confinement of a build for a stack that [`build_stack`] has returned.
+pub(super) async fn build_scope(api: &Api, stack: String) -> ApiResult<BuildScope> {
+    if let Some(scope) = tunnel_scope(api) {
+        return Ok(scope.clone());
+    }
+    Ok(BuildScope { allowed: allowed_patterns(api, Some(&stack)).await?, stack })
+}
+
+/// Without a `stack`, the patterns for all stacks that the caller sees.
+async fn allowed_patterns(api: &Api, stack: Option<&str>) -> ApiResult<Vec<String>> {
+    let mut allowances = ask(api, ListAllowances).await?;
+    allowances.retain(|allowance| stack.is_none_or(|stack| allowance.stacks.matches(stack)));
+    let pattern = |allowed| if let Allowed::Image(pattern) = allowed { Some(pattern) } else { None };
+    Ok(allowances.into_iter().flat_map(|allowance| allowance.allowed).filter_map(pattern).collect())
+}
+
+/// Whether an admin has allowed the repository of `name` to one of the caller's stacks.
+pub(super) async fn is_allowed(api: &Api, name: &Reference) -> ApiResult<bool> {
+    if let Some(scope) = tunnel_scope(api) {
+        return Ok(scope.allows(name));
+    }
+    let patterns = allowed_patterns(api, None).await?;
+    Ok(patterns.iter().any(|pattern| stack_images::matches(pattern, name)))
+}
+
+/// The image of this node with a name or an id. One that the caller may not see does not exist.
+pub(super) async fn find(api: &Api, name: &str) -> ApiResult<Image> {
+    let found = api.engine_unchecked().image_inspect(name);
+    if !is_confined(api) {
+        return Ok(found?);
+    }
+    let reference = parse_unambiguous(name);
+    let allowed = match &reference {
+        Some(reference) if !deploys(api, stack_of(reference)) => is_allowed(api, reference).await?,
+        _ => false,
+    };
+    let is_visible = |image: &Image| {
+        deploys(api, image.stack())
+            || (allowed && reference.as_ref().is_some_and(|name| image.is_in_repository_of(name)))
+    };
+    let missing = || EngineError::NoSuch { object: "image", name: name.to_owned() }.into();
+    found.ok().filter(is_visible).ok_or_else(missing)
+}
+
+/// The key of a build's session. A confined caller has keys of its own, so it reaches the files and the secrets of nobody
+/// else.
+pub(super) fn session_key(api: &Api, id: &str) -> String {
+    if id.is_empty() || !is_confined(api) {
+        return id.to_owned();
+    }
+    // No header has a line break, so no client of an admin chooses such an id.
+    format!("{}\n{id}", api.caller.name)
+}
