@@ -203,7 +203,12 @@ impl Client {
             FarEnd::Task(id) => self.tunnel(id, None).await,
             FarEnd::Builder(id, query) => {
                 let manager = Self { far_end: None, ..self.clone() };
-                manager.v1(&v1::build_plan::BUILDER_TUNNEL, &[id]).query(query).raw().upgrade().await
+                manager
+                    .v1(&v1::build_plan::BUILDER_TUNNEL, &[id])
+                    .query(query)
+                    .raw()
+                    .upgrade()
+                    .await
             }
         }
     }

@@ -66,7 +66,12 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    pub(crate) fn new(reach: Reach, trust: Trust, identity: Option<CertifiedKey>, proxies: Arc<Matcher>) -> Self {
+    pub(crate) fn new(
+        reach: Reach,
+        trust: Trust,
+        identity: Option<CertifiedKey>,
+        proxies: Arc<Matcher>,
+    ) -> Self {
         let config = match identity {
             Some(own) => {
                 trust.client().with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))

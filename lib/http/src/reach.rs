@@ -35,7 +35,9 @@ pub enum Reach {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("`{0}` has no public address, and this request may reach neither this machine nor a private network")]
+#[error(
+    "`{0}` has no public address, and this request may reach neither this machine nor a private network"
+)]
 struct OutOfReach(String);
 
 impl Reach {
@@ -106,7 +108,9 @@ fn is_public(address: IpAddr) -> bool {
         && match address {
             IpAddr::V4(address) => match address.octets() {
                 // "This network", carriers' NAT, assignments of the IETF, benchmarks, multicast and the reserved rest.
-                [0 | 224..=255, ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..] => false,
+                [0 | 224..=255, ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..] => {
+                    false
+                }
                 _ => !address.is_private(),
             },
             IpAddr::V6(address) => match address.segments() {

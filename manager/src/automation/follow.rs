@@ -4,8 +4,8 @@
 
 use super::notes::{self, Field, News};
 use super::sources::Sources;
-use crate::registries::Registries;
 use crate::context::Context;
+use crate::registries::Registries;
 use crate::rules::{Failure, service};
 use crate::store::State;
 use shoal_model::automation::Note;

@@ -78,7 +78,12 @@ async fn confirm_all(call: Call<'_>, specs: Vec<&ServiceSpec>) -> Result<(), Fai
     try_join_all(asking).await.map(drop)
 }
 
-async fn confirm(call: Call<'_>, proof: Proof, stack: &str, auth: Option<&str>) -> Result<(), Failure> {
+async fn confirm(
+    call: Call<'_>,
+    proof: Proof,
+    stack: &str,
+    auth: Option<&str>,
+) -> Result<(), Failure> {
     let (Proof::Pullable(name) | Proof::InRepository(name)) = &proof;
     let unavailable = |why: &str| RpcError::new(ErrorCode::Unavailable, why);
     let asking = async {
@@ -90,7 +95,8 @@ async fn confirm(call: Call<'_>, proof: Proof, stack: &str, auth: Option<&str>) 
         }
     };
     let answer = tokio::time::timeout(WAIT_MAX, asking).await;
-    let Err(why) = answer.unwrap_or_else(|_| Err(unavailable("the registry does not answer"))) else {
+    let Err(why) = answer.unwrap_or_else(|_| Err(unavailable("the registry does not answer")))
+    else {
         return Ok(());
     };
     let way_out = match &proof {

@@ -1,10 +1,10 @@
 //! What the daemon does for the manager that it runs.
 
 use crate::automation::Sources;
-use crate::registries::Registries;
 use crate::context::Context;
 use crate::events::{self, EventSink};
 use crate::nodes::{MeshAddresses, StoreDirectory};
+use crate::registries::Registries;
 use shoal_model::NodeId;
 use shoal_transport::Connector;
 use shoal_transport::query::{Nodes, OtherNodes, OwnNode};

@@ -48,7 +48,11 @@ pub(crate) fn check(state: &State, stack: &str, image: &str) -> Result<(), Image
 }
 
 /// Like [`check`], and returns what is left to be confirmed.
-pub(crate) fn proof(state: &State, stack: &str, image: &str) -> Result<Option<Proof>, ImageRefusal> {
+pub(crate) fn proof(
+    state: &State,
+    stack: &str,
+    image: &str,
+) -> Result<Option<Proof>, ImageRefusal> {
     let allowed = state.allowed_to(stack).filter_map(|allowed| {
         if let Allowed::Image(pattern) = allowed { Some(pattern.as_str()) } else { None }
     });
@@ -89,13 +93,17 @@ fn is_in_use(state: &State, stack: &str, image: &str) -> bool {
 
 /// Checks the new spec of a service. One without credentials keeps those that somebody has stored, and a node sends them
 /// to the registry of its image.
-pub(crate) fn check_credentials(stored: &ServiceSpec, new: &ServiceSpec) -> Result<(), ImageRefusal> {
+pub(crate) fn check_credentials(
+    stored: &ServiceSpec,
+    new: &ServiceSpec,
+) -> Result<(), ImageRefusal> {
     let are_kept = new.registry_auth.is_none() || new.registry_auth == stored.registry_auth;
     let name = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
     let Some(new) = name(new).filter(|_| are_kept && stored.registry_auth.is_some()) else {
         return Ok(());
     };
-    if stack_of(&new).is_some() || name(stored).is_some_and(|old| old.registry() == new.registry()) {
+    if stack_of(&new).is_some() || name(stored).is_some_and(|old| old.registry() == new.registry())
+    {
         return Ok(());
     }
     Err(ImageRefusal::KeptCredentials(new.registry().to_owned()))
@@ -170,7 +178,11 @@ mod tests {
             ("evil.example/shop:1", None, false),
             ("evil.example/shop:1", Some("admin"), false),
         ] {
-            assert_eq!(check_credentials(&stored, &spec(image, auth)).is_ok(), is_allowed, "{image}");
+            assert_eq!(
+                check_credentials(&stored, &spec(image, auth)).is_ok(),
+                is_allowed,
+                "{image}"
+            );
         }
         assert_eq!(check_credentials(&spec("a", None), &spec("evil.example/a", None)), Ok(()));
     }

@@ -1,7 +1,7 @@
 //! Attestations for a build's result: SLSA provenance, and the SBOM of a generator. The generator is hostile.
 
 use crate::cache::now;
-use crate::confine::prepare_container;
+use crate::confine::create_container;
 use crate::error::{BuildError, Result, blocking, invalid};
 use crate::job::Job;
 use crate::materials::package_url;
@@ -98,10 +98,9 @@ async fn scan(
     let make = move || private_dir(&dir).and_then(|()| set_access(&dir, (0, 0), 0o777));
     blocking("create a temporary directory", make).await?;
     config.host.binds.push(format!("{}:{SCAN_DESTINATION}:rw", out.display()));
-    prepare_container(job.engine, &job.options, &mut config).await?;
     let note = job.workspace.container_note().await?;
     let name = note.0.file_name().map(|name| name.display().to_string());
-    let id = job.engine.create(name, config).await?.id;
+    let id = create_container(job.engine, &job.options, name, config).await?;
     let outcome = follow(job, &scanner, id).await;
     if let Err(err) = remove_container(job.engine, &id.to_string()).await {
         // The note stays for the next daemon.

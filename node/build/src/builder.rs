@@ -154,7 +154,11 @@ impl Builder {
 
     /// The fingerprints of the context that is kept under `name`. They are empty if there is none. Each stack has its
     /// own names.
-    pub fn kept_context<'a>(&'a self, stack: Option<&'a str>, name: &'a str) -> BoxFuture<'a, Result<Vec<u8>>> {
+    pub fn kept_context<'a>(
+        &'a self,
+        stack: Option<&'a str>,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u8>>> {
         Box::pin(async move { kept_context::fingerprints(self.cache().await?, stack, name).await })
     }
 

@@ -10,6 +10,7 @@ use shoal_engine::{
     ResourceLimits,
 };
 use shoal_image::{LAYOUT_SCHEME, Reference};
+use shoal_model::ContainerId;
 use shoal_model::stack_images::{self, BuildScope};
 
 /// The local network of the steps. The default bridge has the containers of other people.
@@ -18,6 +19,7 @@ const NETWORK: &str = "shoal-builds";
 const ICC: &str = "com.docker.network.bridge.enable_icc";
 /// Other limits let a process lock the node's memory, or take its processors from the daemon.
 const ULIMITS: [&str; 6] = ["core", "cpu", "fsize", "nofile", "nproc", "stack"];
+const CPU_SHARES_MAX: i64 = 1024;
 
 /// Confines a build to a stack. Call it once the options are complete.
 ///
@@ -68,7 +70,10 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
         NamedContext::Built(_) => true,
     });
     refuse(has_layout, "an OCI layout as a context")?;
-    refuse(cache_from.iter().any(|name| name.starts_with(LAYOUT_SCHEME)), "`--cache-from type=local`")?;
+    refuse(
+        cache_from.iter().any(|name| name.starts_with(LAYOUT_SCHEME)),
+        "`--cache-from type=local`",
+    )?;
     let pushes_cache = cache_to.iter().any(|to| match to.place {
         CachePlace::Registry(_) => true,
         CachePlace::Layout(_) => false,
@@ -122,6 +127,7 @@ fn confined_host(asked: &HostConfig) -> Result<HostConfig> {
         }
     };
     let limits = &asked.resources;
+    refuse(limits.cpu_shares > CPU_SHARES_MAX, "more than the usual 1024 `--cpu-shares`")?;
     let resources = ResourceLimits {
         memory_bytes: limits.memory_bytes,
         memory_swap_bytes: limits.memory_swap_bytes,
@@ -142,19 +148,23 @@ fn confined_host(asked: &HostConfig) -> Result<HostConfig> {
     })
 }
 
-/// Prepares the node and `config` for a container of a build. It does nothing unless the build is confined.
-pub(crate) async fn prepare_container(
+/// Creates the container of a step.
+pub(crate) async fn create_container(
     engine: &EngineHandle,
     options: &BuildOptions,
-    config: &mut ContainerConfig,
-) -> Result<()> {
-    if options.scope.is_none() {
-        return Ok(());
+    name: Option<String>,
+    mut config: ContainerConfig,
+) -> Result<ContainerId> {
+    if options.scope.is_some() {
+        config.owner = Owner::StackBuild;
+        if config.host.network_mode != NetworkMode::None && !has_network(engine)? {
+            create_network(engine).await?;
+        }
     }
-    config.owner = Owner::StackBuild;
-    if config.host.network_mode == NetworkMode::None || has_network(engine)? {
-        return Ok(());
-    }
+    Ok(engine.create(name, config).await?.id)
+}
+
+async fn create_network(engine: &EngineHandle) -> Result<()> {
     let network = Network {
         name: NETWORK.to_owned(),
         driver: Driver::Bridge,
@@ -222,6 +232,7 @@ mod tests {
         refused("--network container:db", |options| {
             options.host.network_mode = NetworkMode::parse("container:db");
         });
+        refused("--cpu-shares", |options| options.host.resources.cpu_shares = 2048);
         refused("--cgroup-parent", |options| options.host.cgroup_parent = "/".to_owned());
         refused("--security-opt", |options| {
             options.host.security_opt.push("seccomp=unconfined".to_owned());
@@ -253,7 +264,11 @@ mod tests {
         refused("--cache-from", |options| options.cache_from.push(format!("{LAYOUT_SCHEME}0")));
         refused("--cache-to", |options| {
             let place = CachePlace::Registry(name("localhost:5000/x"));
-            options.cache_to.push(CacheExport { place, has_all_stages: true, ignores_errors: true });
+            options.cache_to.push(CacheExport {
+                place,
+                has_all_stages: true,
+                ignores_errors: true,
+            });
         });
         refused("push", |options| options.pushes = true);
     }

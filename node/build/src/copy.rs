@@ -253,7 +253,8 @@ async fn remote(
         .map_err(|err| invalid(format!("--checksum: {err}")))?;
     let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
     let found =
-        fetch::download(job.engine, (secrets, reach), url, &scratch.0.join(LONE_FILE), algorithm).await?;
+        fetch::download(job.engine, (secrets, reach), url, &scratch.0.join(LONE_FILE), algorithm)
+            .await?;
     if wanted.is_some_and(|wanted| wanted != found) {
         return Err(mismatch(&found.to_string()));
     }

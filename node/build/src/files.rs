@@ -112,9 +112,14 @@ impl<'a> Fetcher<'a> {
         let name =
             name.ok_or_else(|| invalid(format!("the download `{url}` needs a file name")))?;
         let dir = self.workspace.scratch().await?;
-        let digest =
-            fetch::download(self.engine, (self.secrets(), self.reach()), url, &dir.0.join(name), Algorithm::Sha256)
-                .await?;
+        let digest = fetch::download(
+            self.engine,
+            (self.secrets(), self.reach()),
+            url,
+            &dir.0.join(name),
+            Algorithm::Sha256,
+        )
+        .await?;
         if let Some(options) = self.options {
             options.attest.materials.add_download(url, &digest, true);
         }

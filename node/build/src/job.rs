@@ -223,7 +223,9 @@ impl Job<'_> {
                 }
                 match admitted {
                     Some(image) => image,
-                    None if !may_pull || (!self.options.is_classic && wanted != machine_platform()) => {
+                    None if !may_pull
+                        || (!self.options.is_classic && wanted != machine_platform()) =>
+                    {
                         return Box::pin(self.fetch_unnamed(name, wanted, step)).await;
                     }
                     None => self.pull(name, wanted, step).await?,

@@ -21,7 +21,11 @@ const BASE_FILE: &str = "context-1";
 const RECEIVING: &str = "receive the build context";
 
 /// What a client needs to know to make a delta. It is empty if nothing is kept under the name.
-pub(crate) async fn fingerprints(cache: &Cache, stack: Option<&str>, name: &str) -> Result<Vec<u8>> {
+pub(crate) async fn fingerprints(
+    cache: &Cache,
+    stack: Option<&str>,
+    name: &str,
+) -> Result<Vec<u8>> {
     let path = cache.mount_dir(&key(stack, name)).join(BASE_FILE);
     blocking("read the kept build context", move || Ok(Base::open(&path).fingerprints())).await
 }

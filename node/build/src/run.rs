@@ -1,6 +1,6 @@
 //! RUN: an ordinary container on the stage's layers. Its writes become the next layer.
 
-use crate::confine::prepare_container;
+use crate::confine::create_container;
 use crate::error::{BuildError, Result, invalid};
 use crate::job::{Job, Miss};
 use crate::key::{RunInputs, StepInputs};
@@ -85,10 +85,9 @@ pub(crate) async fn run(
     config.image = stage.files.id.to_string();
     let mounted = Mounted::prepare(job, stage, mounts, &mut config.host).await?;
     let _permit = job.unless_cancelled(job.containers.acquire()).await?;
-    prepare_container(job.engine, &job.options, &mut config).await?;
     let note = job.workspace.container_note().await?;
     let name = note.0.file_name().map(|name| name.display().to_string());
-    let id = job.engine.create(name, config).await?.id;
+    let id = create_container(job.engine, &job.options, name, config).await?;
     let outcome = execute(job, stage, id, miss).await;
     let keep = match &outcome {
         Ok(()) => job.options.keep == KeepContainers::All,

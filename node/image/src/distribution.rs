@@ -71,7 +71,8 @@ impl ImageStore {
         auth: Option<RegistryAuth>,
     ) -> Result<Distribution, PullError> {
         let manifest_error = |err| PullError::Manifest { reference: reference.familiar(), err };
-        let (registry, top) = Registry::connect_within(reach, &self.inner.options, reference, auth).await?;
+        let (registry, top) =
+            Registry::connect_within(reach, &self.inner.options, reference, auth).await?;
         let document = Document::parse(&top.bytes).map_err(manifest_error)?;
         let platforms = match &document {
             Document::Index(index) => {

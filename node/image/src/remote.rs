@@ -48,7 +48,8 @@ impl ImageStore {
         Box::pin(async move {
             let name = reference.familiar();
             let malformed = |err| PullError::Manifest { reference: name.clone(), err };
-            let (registry, top) = Registry::connect_within(reach, &self.inner.options, reference, auth).await?;
+            let (registry, top) =
+                Registry::connect_within(reach, &self.inner.options, reference, auth).await?;
             let digest = top.digest.clone();
             let (manifest, ..) =
                 image_manifest(&registry, top, &complete(platform), reference).await?;

@@ -215,7 +215,9 @@ impl ImageStore {
         // Any digest can be written behind a name, so a stack's name must not lead to the image of another.
         let pinned = Reference::parse(name_or_id).ok().filter(|name| name.digest().is_some());
         match pinned.as_ref().and_then(stack_of) {
-            Some(stack) if image.stack() != Some(stack) => Err(ResolveError::NotFound { name: name() }),
+            Some(stack) if image.stack() != Some(stack) => {
+                Err(ResolveError::NotFound { name: name() })
+            }
             _ => Ok(image),
         }
     }

@@ -95,7 +95,9 @@ fn with_names_of_stack(args: &BuildArgs) -> Result<BuildArgs> {
 pub(crate) fn name_in_stack(stack: &str, name: &str) -> Result<String> {
     let own = Reference::parse(name).and_then(|name| stack_images::name_in(stack, &name));
     own.map(|own| own.familiar()).map_err(|err| {
-        CliError::Refused(format!("an image of stack `{stack}` can't be named after `{name}`: {err}"))
+        CliError::Refused(format!(
+            "an image of stack `{stack}` can't be named after `{name}`: {err}"
+        ))
     })
 }
 

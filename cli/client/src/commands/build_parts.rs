@@ -75,7 +75,13 @@ impl Parts {
             self.list.iter().zip(ids).map(|(part, id)| part.manifest(id)).collect();
         let manifests = try_join_all(asking).await?;
         let query = self.list.first().map(|part| query(&part.args)).unwrap_or_default();
-        Ok(client.v1(&COMBINE, &[]).query(&query).body(&Combination { manifests, tags }).send().await?.id)
+        Ok(client
+            .v1(&COMBINE, &[])
+            .query(&query)
+            .body(&Combination { manifests, tags })
+            .send()
+            .await?
+            .id)
     }
 }
 
@@ -83,9 +89,10 @@ impl Part {
     fn of_platform(client: &Client, args: &BuildArgs, part: &BuildPart) -> Self {
         let platform = &part.platform;
         let (client, title) = match &part.node {
-            Some(node) => {
-                (client.of_builder(&node.id, query(args)), format!("{platform} on node {}", node.name))
-            }
+            Some(node) => (
+                client.of_builder(&node.id, query(args)),
+                format!("{platform} on node {}", node.name),
+            ),
             None => (client.clone(), platform.clone()),
         };
         let args = BuildArgs { platform: vec![platform.clone()], tag: Vec::new(), ..args.clone() };

@@ -13,7 +13,7 @@ use flate2::read::GzDecoder;
 use futures_util::TryStreamExt as _;
 use minisign_verify::{PublicKey, Signature};
 use sha2::{Digest as _, Sha256};
-use shoal_http::{Proxies, RequestError, Url};
+use shoal_http::{Proxies, Reach, RequestError, Url};
 use shoal_model::error::chain;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -160,7 +160,8 @@ impl Release {
 }
 
 async fn read_url(url: &Url, bytes_max: u64) -> std::result::Result<Vec<u8>, RequestError> {
-    let mut body = shoal_http::download(url, None, &Proxies::default()).await?.body;
+    let mut body =
+        shoal_http::download(url, None, &Proxies::default(), Reach::Anywhere).await?.body;
     let mut bytes = Vec::new();
     while let Some(chunk) = body.try_next().await? {
         bytes.extend_from_slice(&chunk);

@@ -2,9 +2,9 @@
 
 use super::{ID, World, spec};
 use crate::automation::{self, Sources};
-use crate::registries::Registries;
 use crate::consensus::{Consensus as _, Leadership};
 use crate::context::Context;
+use crate::registries::Registries;
 use crate::testing::{CountingIds, ManualClock};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;

@@ -173,6 +173,8 @@ async fn idle() {
 fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
     Context {
         author: None,
+        gate: None,
+        registries: None,
         identity: shoal_transport::IdentityHandle::new(None),
         store: consensus.store.clone(),
         consensus: Arc::clone(consensus) as Arc<dyn Consensus>,

@@ -19,8 +19,8 @@ use shoal_model::spec::Platform;
 use shoal_model::stack_images::name_in;
 use shoal_model::{Node, level};
 use shoal_wire::docker::task_spec as docker;
-use shoal_wire::v1::image::BuildQuery;
 use shoal_wire::v1::build_plan::{self as wire, COMBINE, Combination, Combined, PLAN_BUILDS};
+use shoal_wire::v1::image::BuildQuery;
 
 /// The name under which a platform from another node is listed until it is part of the whole image.
 const PART_NAME: &str = "shoal-build-part";
@@ -123,7 +123,12 @@ async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combi
 }
 
 /// The image with this manifest, which is fetched if another node has it. With a `stack`, it must have been built for that.
-async fn part(api: &Api, stack: Option<&str>, name: &Reference, manifest: &Digest) -> ApiResult<(Image, ImageLease)> {
+async fn part(
+    api: &Api,
+    stack: Option<&str>,
+    name: &Reference,
+    manifest: &Digest,
+) -> ApiResult<(Image, ImageLease)> {
     let store = api.engine_unchecked().image_store();
     if store.pinned(manifest).is_none() {
         api.images.collect_image(name.clone(), manifest.clone()).await?;

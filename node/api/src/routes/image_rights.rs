@@ -48,6 +48,8 @@ pub(super) fn build_stack(
     }
     match named.or(names.first().and_then(stack_of)) {
         Some(stack) => {
+            api.audit
+                .object(&names.first().map_or(stack.to_owned(), Reference::familiar), Some(stack));
             api.caller.access.require(Role::Deployer, Some(stack)).map_err(RpcError::from)?;
             Ok(Some(stack.to_owned()))
         }
@@ -75,7 +77,8 @@ pub(super) async fn build_scope(api: &Api, stack: String) -> ApiResult<BuildScop
 async fn allowed_patterns(api: &Api, stack: Option<&str>) -> ApiResult<Vec<String>> {
     let mut allowances = ask(api, ListAllowances).await?;
     allowances.retain(|allowance| stack.is_none_or(|stack| allowance.stacks.matches(stack)));
-    let pattern = |allowed| if let Allowed::Image(pattern) = allowed { Some(pattern) } else { None };
+    let pattern =
+        |allowed| if let Allowed::Image(pattern) = allowed { Some(pattern) } else { None };
     Ok(allowances.into_iter().flat_map(|allowance| allowance.allowed).filter_map(pattern).collect())
 }
 

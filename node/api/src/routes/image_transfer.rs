@@ -19,7 +19,9 @@ use futures_util::{Stream, StreamExt};
 use http::{HeaderMap, StatusCode};
 use shoal_engine::EngineError;
 use shoal_http::RequestError;
-use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reach, Reference, RegistryAuth};
+use shoal_image::{
+    Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reach, Reference, RegistryAuth,
+};
 use shoal_model::Node;
 use shoal_model::stack_images::stack_of;
 use shoal_wire::docker::image::{DistributionInspect, SearchResult};
@@ -163,11 +165,8 @@ async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> A
     };
     let place = Reference::parse(&format!("{registry}/search"))
         .map_err(|err| ApiError::field("term", err))?;
-    let found = api
-        .engine()?
-        .image_store()
-        .search(&place, term, limit, registry_auth(&headers))
-        .await;
+    let found =
+        api.engine()?.image_store().search(&place, term, limit, registry_auth(&headers)).await;
     let mut found = found.map_err(|err| ApiError::internal(chain(&err)))?;
     found.retain(|row| {
         row.stars >= stars && official != Some(!row.is_official) && automated != Some(true)
@@ -187,10 +186,8 @@ async fn save_many(State(api): State<Api>, params: Params) -> ApiResult {
 }
 
 pub(super) async fn save(api: &Api, names: &[&str], params: &Params) -> ApiResult {
-    let (_, tar) = api
-        .engine()?
-        .image_save(names, &image_in::selected_platforms(params, "platform")?)
-        .await?;
+    let (_, tar) =
+        api.engine()?.image_save(names, &image_in::selected_platforms(params, "platform")?).await?;
     Ok(tar_response(tar))
 }
 
@@ -235,8 +232,7 @@ async fn names_to_pull(
         .ok()
         .filter(|name| name.tag().is_none() && name.digest().is_none());
     let Some(repository) = bare else { return Ok(vec![name]) };
-    let tags =
-        api.engine()?.image_store().tags(&repository, auth).await.map_err(PullError::from);
+    let tags = api.engine()?.image_store().tags(&repository, auth).await.map_err(PullError::from);
     let tags = tags.map_err(|err| {
         if err.is_retryable() {
             ApiError::internal(chain(&err))
@@ -305,8 +301,10 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
         let proxies = api.engine()?.options().registries.borrow().proxies.clone();
-        let file =
-            async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies, Reach::Anywhere).await };
+        let file = async {
+            shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies, Reach::Anywhere)
+                .await
+        };
         let file = file.await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,

@@ -60,10 +60,10 @@ async fn by_name(
         }
         (Method::GET, Some((name, "history"))) => {
             let engine = api.engine()?;
-            let parent = |image: &Image| {
-                engine.image_inspect(&image.parent.as_ref()?.to_string()).ok()
-            };
-            let line: Vec<_> = std::iter::successors(Some(find(&api, name, &params).await?), parent).collect();
+            let parent =
+                |image: &Image| engine.image_inspect(&image.parent.as_ref()?.to_string()).ok();
+            let line: Vec<_> =
+                std::iter::successors(Some(find(&api, name, &params).await?), parent).collect();
             Ok(Json(image_out::history(&line)).into_response())
         }
         (Method::GET, Some((name, "get"))) => save(&api, &[name], &params).await,
@@ -219,8 +219,7 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
         needed: api.images.needs().await?.images,
         ..Removal::default()
     };
-    Ok(Json(image_out::removed(&api.engine()?.image_remove(name, how).await?))
-        .into_response())
+    Ok(Json(image_out::removed(&api.engine()?.image_remove(name, how).await?)).into_response())
 }
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {

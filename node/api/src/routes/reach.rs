@@ -111,12 +111,8 @@ async fn builder_tunnel(
             "node `{name}` is too old to build for others: upgrade it"
         )));
     }
-    let request = ReachRequest {
-        task_id: TaskId::from_bits(0),
-        target,
-        author: api.author(),
-        purpose: None,
-    };
+    let request =
+        ReachRequest { task_id: TaskId::from_bits(0), target, author: api.author(), purpose: None };
     let halves = open(&api, node.id, ReachTask(request)).await.map_err(|err| {
         ApiError::unavailable(format!("cannot reach the builder of node `{name}`: {err}"))
     })?;

@@ -39,7 +39,8 @@ async fn metrics(State(api): State<Api>) -> Response {
 
 async fn ping(State(api): State<Api>) -> Response {
     // Only an admin may use BuildKit's protocol.
-    let builder = if api.status.settings().classic_builder || !api.caller.is_admin() { "1" } else { "2" };
+    let builder =
+        if api.status.settings().classic_builder || !api.caller.is_admin() { "1" } else { "2" };
     let local = api.lifecycle.local();
     let swarm = if local.control_available {
         "active/manager".to_owned()

@@ -111,7 +111,10 @@ impl Machine for LinuxMachine {
             calls: ports.calls(),
             long_calls: ports.long_calls(),
             mesh: Box::new(move |node_id| engine.overlay()?.mesh_address(node_id)),
-            registries: Arc::new(EngineRegistries { engine: self.engine.clone(), spread: self.spread.clone() }),
+            registries: Arc::new(EngineRegistries {
+                engine: self.engine.clone(),
+                spread: self.spread.clone(),
+            }),
             events: Arc::new(ManagerEvents(self.events.clone())),
         })
     }

@@ -570,7 +570,11 @@ async fn with_way_out(
     }
     // A reply that is not TLS may be HTTP.
     let not_tls = matches!(err.tls(), Some(rustls::Error::InvalidMessage(_)));
-    if !insecure && not_tls && options.reach == Reach::Anywhere && answers_in_plain_http(&registry).await {
+    if !insecure
+        && not_tls
+        && options.reach == Reach::Anywhere
+        && answers_in_plain_http(&registry).await
+    {
         return RegistryError::PlainHttp { registry, err };
     }
     RegistryError::Unreachable { registry, err }

@@ -1,0 +1,208 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # The backticks and each `$` in single quotes are for another program.
+# A deployer of `shop*` builds and runs images, beside the stack `bank` and an admin's images. The arguments name the scenes.
+. "${0%/*}/lib.sh"
+
+# Docker Hub is out of reach, and this makes the daemons see that at once.
+echo 'nameserver 127.0.0.1' >resolv.conf
+for node in $(docker node ls --format '{{.Hostname}}'); do inside "$node" mount --bind "$PWD/resolv.conf" /etc/resolv.conf; done
+open_port
+invite dan --role deployer --stack 'shop*'
+invite bob --role deployer --stack bank
+dan() { as dan shoal "$@"; }
+bob() { as bob shoal "$@"; }
+image_of() { docker service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Image}}' "$1"; }
+mkdir app try
+# `dockerfile LINE…`, and then `try FLAG…` builds it for the shop.
+dockerfile() { printf '%s\n' "$@" >try/Dockerfile; }
+try() { dan build --stack shop "$@" try; }
+# `run_as_dan NAME IMAGE FLAG…` makes a service of the shop.
+run_as_dan() {
+    dan svc create --name "shop_$1" --label com.docker.stack.namespace=shop --network shop_default --stop-signal KILL --update-monitor 100ms \
+        "${@:3}" "$2" sleep 600
+}
+
+cat >app/compose.yaml <<'END'
+services:
+  web:
+    image: postgres
+    build: .
+    command: sleep 600
+    stop_signal: SIGKILL
+    deploy: {mode: global, update_config: {parallelism: 0, monitor: 100ms}}
+END
+printf '%s\n' 'FROM busybox' 'COPY word /' 'RUN uname -m >/machine' >app/Dockerfile
+
+names() {
+    echo vault >app/word
+    refused 'shoal stack allow bank --image busybox' bob stack deploy -c app/compose.yaml bank
+    shoal stack allow '*' --image busybox
+    bob stack deploy -c app/compose.yaml bank
+    echo open >app/word
+    dan stack deploy -c app/compose.yaml shop
+    is open dan svc exec shop_web cat /word
+    is vault bob svc exec bank_web cat /word
+    refused 'No such image' shoal image inspect postgres
+    local first
+    first=$(image_of shop_web)
+    dan stack deploy --build -c app/compose.yaml shop
+    is "$first" image_of shop_web
+    echo draft >app/word
+    dan stack deploy --expires 1h -c app/compose.yaml shop-pr-1
+    is draft dan svc exec shop-pr-1_web cat /word
+    is 'stack.invalid/shop-pr-1/postgres stack.invalid/shop/postgres' sorted dan images --format '{{.Repository}}'
+
+    dockerfile 'FROM postgres' 'RUN grep open /word'
+    try -t child
+    refused 'builds only for a stack' dan build -t busybox try
+    refused '--role deployer --stack bank' dan build --stack bank try
+    refused 'does not belong to stack `shop`' as dan docker build -t stack.invalid/shop/a -t stack.invalid/bank/postgres try
+    as dan docker build -t stack.invalid/shop/by-docker try
+    refused 'permission denied' dan tag stack.invalid/shop/child busybox
+    refused 'permission denied' dan save -o saved.tar stack.invalid/bank/postgres
+
+    # The bank's image, and one of the admin, by all that names them.
+    shoal build -t private app
+    local image name id digest
+    for image in stack.invalid/bank/postgres private; do
+        id=$(shoal image inspect -f '{{.Id}}' $image)
+        digest=$(curl -s --unix-socket "${DOCKER_HOST#unix://}" "http://shoal/distribution/$image/json" | grep -o 'sha256:[0-9a-f]*')
+        shoal image inspect "any@$digest"
+        for name in $image "$id" "${id:7:12}" "busybox@$digest" "stack.invalid/shop/postgres@$digest"; do
+            refused 'No such image' dan image inspect "$name"
+            dockerfile "FROM $name" 'RUN cat /word'
+            refused 'Dockerfile:1' try
+            [[ $name == stack.invalid/shop/* ]] || refused 'permission denied' run_as_dan thief "$name" --no-resolve-image
+        done
+        dockerfile 'FROM busybox' "COPY --from=$id /word /"
+        refused 'has no image' try
+        dockerfile 'FROM busybox' "RUN --mount=from=$id,target=/m cat /m/word"
+        refused 'has no image' try
+        dockerfile 'FROM other' 'RUN cat /word'
+        refused 'has no image' try --build-context "other=docker-image://$id"
+        dockerfile 'FROM busybox' 'ENV A=b'
+        has 'failed to import the cache' try --cache-from "$id"
+    done
+    dockerfile "FROM oci-layout://0@$digest"
+    refused 'Dockerfile:1' try
+    # The leader can't tell whose a digest is, but the node can.
+    run_as_dan thief "stack.invalid/shop/postgres@$digest" --detach
+    soon has 'stack.invalid' docker service ps --no-trunc --format '{{.Error}}' shop_thief
+    is '' containers shop_thief
+    dan svc rm shop_thief
+}
+
+caches() {
+    dockerfile 'FROM busybox' 'RUN --mount=type=secret,id=word --mount=type=cache,target=/c cat /run/secrets/word >>/c/all; echo "<$(cat /c/all)>"'
+    has '<root>' env word=root "$SHOAL" --host "$DOCKER_HOST" build --secret id=word try
+    word=bob has '<bob>' bob build --stack bank --secret id=word try
+    word=dan has '<dan>' try --secret id=word
+    word=dan has 'Using cache' try --secret id=word
+    # Each stack keeps its own copy of one folder.
+    local before
+    before=$(lines kept_contexts)
+    dan build --stack shop-pr-1 try
+    is $((before + 1)) lines kept_contexts
+}
+kept_contexts() { shoal system df -v | grep source.local; }
+
+options() {
+    dockerfile 'FROM busybox' 'RUN true'
+    local flag
+    for flag in --network={host,bank_default,container:x} --allow={network.host,security.insecure} --cgroup-parent=/ \
+        --security-opt=seccomp=unconfined --ulimit=rtprio=99 --cache-to=localhost:5000/x; do
+        refused "a build for a stack can't have" try "$flag"
+    done
+    dockerfile 'FROM busybox' 'RUN --network=host true'
+    refused 'not allowed' try
+    dockerfile 'FROM busybox' 'RUN --security=insecure true'
+    refused 'not allowed' try
+    has 'only an admin builds with BuildKit' as dan api '/build?version=2&stack=shop' -X POST
+}
+
+network() {
+    local outside=${PUBLIC%:*} address
+    for address in "$outside" 169.254.169.254; do
+        inside registry ip address add "$address/32" dev lo
+        inside manager1 ip route add "$address" via "${PRIVATE%:*}"
+    done
+    inside registry sh -c "python3 ${0%/*}/outside.py $PUBLIC $PRIVATE </dev/null >/dev/null 2>&1 &"
+    shoal run -d --name neighbour -p 127.0.0.1:8080:80 busybox sh -c 'echo inside >/index.html; exec httpd -f -h /'
+    local neighbour
+    neighbour=$(shoal inspect -f '{{.NetworkSettings.Networks.bridge.IPAddress}}' neighbour)
+    soon is inside page manager1 8080
+    soon is outside inside manager1 curl -fsS --noproxy '*' "http://$outside/"
+
+    dockerfile 'FROM busybox' "ADD http://$outside/file /" 'RUN grep outside /file' "RUN wget -O- http://$outside/"
+    try
+    for address in 127.0.0.1:8080 localhost:8080 169.254.169.254 "${PRIVATE%:*}" "$outside/to/127.0.0.1:8080"; do
+        dockerfile 'FROM scratch' "ADD http://$address/index.html /"
+        shoal build try
+        refused 'has no public address' try
+    done
+    refused 'has no public address' dan build --stack shop http://127.0.0.1:8080/index.html
+    refused 'does not clone' dan build --stack shop "http://$outside/app.git"
+    dockerfile 'FROM scratch' "ADD http://$outside/app.git /"
+    refused 'does not clone' try
+    for address in 169.254.169.254 "$neighbour"; do
+        dockerfile 'FROM busybox' "RUN timeout 3 wget -O- http://$address/ && echo reached"
+        shoal build try
+        refused 'non-zero code' try
+    done
+}
+
+registries() {
+    local login=(login -u user -p myPassword)
+    shoal "${login[@]}" "$PUBLIC"
+    shoal pull "$PUBLIC/app:1"
+    shoal svc create -d --name shop_app --label com.docker.stack.namespace=shop --network shop_default --stop-signal KILL --with-registry-auth \
+        "$PUBLIC/app:2" sleep 600
+    local pinned
+    pinned=$(shoal image inspect -f '{{index .RepoDigests 0}}' "$PUBLIC/app:1")
+    shoal logout "$PUBLIC"
+
+    # The node has the image, and the service has the admin's credentials.
+    dockerfile "FROM $PUBLIC/app:1" 'RUN true'
+    refused 'pull access denied' try
+    refused 'has no digest' run_as_dan own "$PUBLIC/app:1"
+    refused 'only if it could pull that' dan svc update -d --image "$pinned" shop_app
+    refused 'keeps credentials for another registry' dan svc update -d --image busybox shop_app
+    dan svc update -d --env-add A=b shop_app
+
+    dan "${login[@]}" "$PUBLIC"
+    try
+    run_as_dan own "$PUBLIC/app:1" --with-registry-auth
+
+    dockerfile "FROM $PRIVATE/app:1" 'RUN true'
+    refused 'has no public address' try
+    refused 'only if it could pull that' run_as_dan near "$PRIVATE/app@${pinned#*@}" --with-registry-auth
+    shoal stack allow shop --image "$PRIVATE/*"
+    dan "${login[@]}" "$PRIVATE"
+    try
+    run_as_dan near "$PRIVATE/app:1" --with-registry-auth
+}
+
+# A daemon with a 32-bit personality is a node of another architecture.
+other_builder() {
+    local narrow=386
+    [ "$(uname -m)" = x86_64 ] || narrow=arm
+    host narrow worker1
+    soon is "$narrow ready" docker node inspect -f '{{.Description.Platform.Architecture}} {{.Status.State}}' worker1
+    shoal node update --label-add shoal.builder=true worker1
+    shoal create --name base busybox true
+    shoal cp -L base:/bin/sh app/busybox
+    printf '%s\n' 'FROM scratch' 'COPY busybox /bin/' 'RUN ["busybox", "--install", "-s", "/bin"]' 'RUN uname -m >/machine' >app/Dockerfile
+
+    has "for linux/$narrow on node worker1" dan stack deploy -c app/compose.yaml shop
+    is "$(uname -m)" on manager1 within shop_web cat /machine
+    is "$(linux32 uname -m)" on worker1 within shop_web cat /machine
+
+    on worker1 shoal build --platform "linux/$narrow" -t private app
+    dockerfile 'FROM private' 'RUN true'
+    refused 'shoal stack allow shop --image private' try --platform "linux/$narrow"
+    shoal stack allow shop --image private
+    has 'on node worker1' try --platform "linux/$narrow" -t allowed
+    refused "a build for a stack can't have" try --platform "linux/$narrow" --network host
+}
+
+for scene; do "$scene"; done

@@ -1,0 +1,30 @@
+//! The builds and images of deployers.
+
+use super::story::story;
+use crate::harness::with_hosts;
+use crate::registry::{REGISTRY, Registry, Users, noise_layer};
+use crate::stories::tell;
+
+/// The script makes the registry answer here too. The address is one for documentation, and so not a private one.
+const PUBLIC_REGISTRY: &str = "203.0.113.7:5000";
+
+#[test]
+fn root_a_deployer_builds_and_runs_its_own_images_and_reaches_no_others() {
+    let flags = ["--insecure-registry", REGISTRY, "--insecure-registry", PUBLIC_REGISTRY];
+    with_hosts(1, 0, &flags, async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(1).await;
+        let registry = Registry::start(test, Users::Basic).await;
+        for tag in ["1", "2"] {
+            registry.push("app", tag, &[noise_layer(&format!("noise{tag}"), 1_000).0]);
+        }
+        let variables = [("PRIVATE", REGISTRY.to_owned()), ("PUBLIC", PUBLIC_REGISTRY.to_owned())];
+        tell(test, "team/images names caches options network registries", &variables).await;
+        registry.stop(test).await;
+    });
+}
+
+#[test]
+fn root_a_builder_on_another_node_confines_a_deployer_too() {
+    story(1, 1, "images other_builder");
+}
