@@ -3,16 +3,16 @@
 use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use shoal_daemon::{Invocation, Program, Setting, Shape};
+use shoal_daemon::{Invocation, Program, ServePage, Setting, Shape};
 use shoal_host::DaemonSetup;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// Runs the daemon if the command line asks for it. Not inlined, so that its stack is not part of every shim.
 #[inline(never)]
-pub(crate) fn run_if_invoked() -> Option<std::process::ExitCode> {
+pub(crate) fn run_if_invoked(page: ServePage) -> Option<std::process::ExitCode> {
     Some(match invoked(std::env::args_os().collect())? {
-        Ok(invocation) => shoal_daemon::main(&invocation),
+        Ok(invocation) => shoal_daemon::main(&invocation, page),
         Err(error) => shoal_client::usage(&error),
     })
 }

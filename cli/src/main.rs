@@ -7,12 +7,15 @@ mod reference;
 
 use shoal_client::PageFiles;
 use shoal_client::server::{Server, ServerCommand};
-use shoal_daemon::Program;
+use shoal_daemon::{Program, ServePage};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 static PAGE: PageFiles = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
+
+/// The access port serves the dashboard with the code of `shoal ui`.
+const SERVE_PAGE: ServePage = |request, connect| shoal_client::serve_page(PAGE, request, connect);
 
 const SERVER: Server = Server {
     daemon_flags: |command| daemon::with_flags(command, Program::Shoal),
@@ -23,7 +26,7 @@ const SERVER: Server = Server {
 fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
-        None => daemon::run_if_invoked().unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
+        None => daemon::run_if_invoked(SERVE_PAGE).unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
     }
 }
 
@@ -43,7 +46,7 @@ fn shim(bundle: PathBuf) -> ExitCode {
 fn serve(command: ServerCommand) -> ExitCode {
     match command {
         ServerCommand::Daemon(flags) => {
-            shoal_daemon::main(&daemon::invocation(&flags, Program::Shoal))
+            shoal_daemon::main(&daemon::invocation(&flags, Program::Shoal), SERVE_PAGE)
         }
         ServerCommand::Shim { bundle } => shim(bundle),
         ServerCommand::Netd { run_root, log } => shoal_daemon::netd_main(&run_root, &log),

@@ -9,6 +9,7 @@ mod handler;
 mod host;
 mod member;
 mod place;
+mod port;
 mod recovery;
 mod status;
 mod system;
@@ -189,7 +190,6 @@ impl Manager {
             }
             let context = Context {
                 identity: options.connector.own_identity(),
-                registries: options.host.as_ref().map(|host| Arc::clone(&host.registries)),
                 ..Context::new(store, Arc::new(raft.clone()), options.clock, options.ids)
             };
             let alerts = QuorumAlerts::open(
@@ -292,6 +292,8 @@ impl ManagerHandle {
         (node_id, advertise): (NodeId, SocketAddr),
         host: Option<Host>,
     ) -> Self {
+        let registries = host.as_ref().map(|host| Arc::clone(&host.registries));
+        let context = Context { registries, ..context };
         let control = ControlApi::new(context.clone(), Arc::clone(&connector), node_id);
         let dispatcher = Dispatcher::new(context.clone());
         Self {

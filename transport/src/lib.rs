@@ -53,7 +53,7 @@ pub mod stream;
 mod tls;
 pub mod token;
 pub mod tunnel;
-mod unauthenticated;
+pub mod unauthenticated;
 pub mod websocket;
 mod workers;
 mod x509;

@@ -1,4 +1,4 @@
-//! Shares a bounded number of places among peers that are not known to be nodes.
+//! Shares a bounded number of places among peers that are not known yet, at the control port and at the access port.
 //!
 //! An address may use any free place, since many machines can sit behind one. Once places run out, the address that
 //! holds the most gives one up. All addresses of an IPv6 /64 count as one, because one machine can use them all.
@@ -15,8 +15,9 @@ use tokio_util::sync::CancellationToken;
 /// milliseconds.
 const CALL_GRACE: Duration = Duration::from_secs(2);
 
+/// The peers that hold places.
 #[derive(Default)]
-pub(crate) struct Unauthenticated(Mutex<Table>);
+pub struct Unauthenticated(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
@@ -32,14 +33,16 @@ struct Peer {
 }
 
 /// Counts as one unauthenticated peer until it is dropped.
-pub(crate) struct PeerGuard<'a> {
+pub struct PeerGuard<'a> {
     all: &'a Unauthenticated,
     ticket: u64,
-    pub(crate) evicted: CancellationToken,
+    /// Cancelled when the peer must make room.
+    pub evicted: CancellationToken,
 }
 
 impl Unauthenticated {
-    pub(crate) fn enter(&self, ip: IpAddr) -> PeerGuard<'_> {
+    /// Gives a place to a peer, even if none is free.
+    pub fn enter(&self, ip: IpAddr) -> PeerGuard<'_> {
         let (ip, mut table) = (origin(ip), self.lock());
         table.tickets += 1;
         let ticket = table.tickets;
@@ -60,7 +63,7 @@ impl Unauthenticated {
     }
 
     /// With more peers than `places`, evicts the oldest silent peer of the busiest address, and returns that address.
-    pub(crate) fn evict_beyond(&self, places: usize) -> Option<IpAddr> {
+    pub fn evict_beyond(&self, places: usize) -> Option<IpAddr> {
         let peers = &mut self.lock().peers;
         if peers.len() <= places {
             return None;
@@ -83,7 +86,8 @@ impl Unauthenticated {
     }
 }
 
-fn origin(ip: IpAddr) -> IpAddr {
+/// The address as it is counted: one of IPv6 stands for its /64.
+pub fn origin(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(_) => ip,
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
@@ -91,7 +95,8 @@ fn origin(ip: IpAddr) -> IpAddr {
 }
 
 impl PeerGuard<'_> {
-    pub(crate) fn note_call(&self) {
+    /// Protects the peer for a moment against the silent ones of its address.
+    pub fn note_call(&self) {
         if let Some(peer) = self.all.lock().peers.get_mut(&self.ticket) {
             peer.first_call.get_or_insert_with(Instant::now);
         }

@@ -63,7 +63,7 @@ fn opened(
     let root =
         match kept.filter(|root| Some(&root.certificate_der) != request.retired_root.as_ref()) {
             Some(root) => root.clone(),
-            None => site::port_root(cluster.id, now).map_err(|err| {
+            None => site::port_root(now).map_err(|err| {
                 Failure::precondition(format!("failed to make the port's root: {}", chain(&err)))
             })?,
         };

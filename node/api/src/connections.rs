@@ -6,6 +6,7 @@
 use crate::error::{ApiError, ApiResult};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioTimer;
+use nix::sys::resource::{Resource, getrlimit};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,14 @@ use tokio_util::sync::CancellationToken;
 /// How long a connection may take to send its next request. Common client pools drop theirs after 90 s; closing
 /// sooner would race with their requests.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
+/// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
+const CONNECTIONS_MAX: u64 = 4096;
+
+/// A connection takes two descriptors, and a third of all descriptors is kept for the rest of the daemon.
+pub(crate) fn connections_max() -> usize {
+    let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+    CONNECTIONS_MAX.min(descriptors / 3) as usize
+}
 
 /// Serves HTTP, and closes a connection that sends no complete headers within `idle_max`.
 pub(crate) fn http(idle_max: Duration) -> http1::Builder {

@@ -8,6 +8,7 @@
 //!
 //! * `edge` is where a request enters. It identifies the caller, checks the permission of the route, and redacts the
 //!   answers for a caller that may only read. See docs/reference/permissions.md.
+//! * `edge/port` is the access port, which authenticates each request. See docs/reference/access-port.md.
 //! * `routes` has the handlers, and `convert` the pure conversions between Docker's JSON and our types.
 //! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
 //!   declared in `shoal_queries`.
@@ -42,6 +43,7 @@ mod connections;
 mod convert;
 mod edge;
 mod error;
+mod exchange;
 mod feed;
 mod first_line;
 mod handover;
@@ -67,6 +69,7 @@ mod upload;
 mod version;
 
 pub use edge::listener::{BindError, Listener, TlsFiles};
+pub use edge::port::{PortOps, PortOptions, PortSetup, ServePage};
 pub use edge::tunnel::{TaskTunnels, TunnelClients};
 pub use error::ApiError;
 pub use handover::OpenStreams;

@@ -31,6 +31,7 @@
 //! * A daemon that stops leaves its containers running, unless the machine is shutting down. It takes that to be so
 //!   only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
 
+mod access_port;
 mod builder;
 mod clock;
 mod cluster_backup;
@@ -56,6 +57,7 @@ pub use lifecycle::{Lifecycle, join_token};
 pub use machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 pub use options::{NodeOptions, Program};
 pub use preflight::{Preflight, preflight};
+pub use shoal_api::ServePage;
 pub use process::{
     main, netd_main, proxy_keeper_main, proxy_main, socket_keeper_main, streams_main,
 };

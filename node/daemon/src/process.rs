@@ -17,7 +17,7 @@ use crate::status::Reporter;
 use crate::systemd;
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ApiOptions, ApiServer, DaemonSettings, Listener, MetricsServer, SocketFile, TaskTunnels,
+    ApiOptions, ApiServer, DaemonSettings, Listener, MetricsServer, PortOptions, ServePage, SocketFile, TaskTunnels,
     TunnelClients,
 };
 use shoal_engine::info::MountPoint;
@@ -84,9 +84,9 @@ enum Ending {
     Machine,
 }
 
-/// Runs the daemon until SIGTERM, SIGINT or SIGPWR.
-pub fn main(invocation: &Invocation) -> ExitCode {
-    let ended = configure_and_run(invocation);
+/// Runs the daemon until SIGTERM, SIGINT or SIGPWR. `page` serves the dashboard on the access port.
+pub fn main(invocation: &Invocation, page: ServePage) -> ExitCode {
+    let ended = configure_and_run(invocation, page);
     let priority = if systemd::logs_to_journal() {
         logging::journal_prefix(tracing::Level::ERROR)
     } else {
@@ -97,7 +97,7 @@ pub fn main(invocation: &Invocation) -> ExitCode {
     ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn configure_and_run(invocation: &Invocation) -> Result<(), DaemonError> {
+fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), DaemonError> {
     let inherited = service::inherited_sockets();
     let config = Config::load(invocation)?;
     let levels = logging::start(&config.options.log, config.options.log_json)?;
@@ -129,7 +129,7 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), DaemonError> {
     let ended = if invocation.stop_containers {
         runtime.block_on(only_stop_containers(&config.options))
     } else {
-        runtime.block_on(run(invocation, &config, &levels, inherited))
+        runtime.block_on(run(invocation, &config, &levels, inherited, page))
     };
     // Drop this first: a process that waits for the pid file to disappear must find the data root free.
     drop(runtime);
@@ -261,6 +261,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         requests: RequestRecorder::new(data_root),
         proxy: Arc::new(crate::linux::QueriedProxy::new(proxy.clone())),
         floating: overlay.floating.clone(),
+        access_port: tokio::sync::watch::Sender::default(),
         runtime: tokio::runtime::Handle::current(),
     };
     let this_node = ThisNode { responder, tunnels };
@@ -296,6 +297,7 @@ async fn run(
     first: &Config,
     levels: &Levels,
     inherited: Vec<OwnedFd>,
+    page: ServePage,
 ) -> Result<(), DaemonError> {
     let options = &first.options;
     let stop = CancellationToken::new();
@@ -308,7 +310,7 @@ async fn run(
     let Daemon { lifecycle, engine, .. } = &*daemon;
     sockets.iter_mut().for_each(|socket| socket.set_needed(true));
     warn_of_lost_sockets(engine, &sockets).await;
-    let server = api_server(&daemon, listeners);
+    let server = api_server(&daemon, listeners, page);
     let _watching = watch_resources(&daemon, &server, options);
     let backing_up = back_up_cluster(daemon.clone());
     let mut measuring = None;
@@ -365,7 +367,9 @@ async fn run(
     Ok(())
 }
 
-fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>) -> ApiServer {
+fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>, page: ServePage) -> ApiServer {
+    let ops = Arc::new(crate::access_port::StoredPort(daemon.lifecycle.clone()));
+    let report = daemon.this_node.responder.access_port.clone();
     ApiServer::new(ApiOptions {
         listeners,
         engine: daemon.engine.clone(),
@@ -378,6 +382,7 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>) -> ApiServer {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
     })
+    .with_port(PortOptions { ops, page, report })
 }
 
 /// Watches the disk, records the usage and the requests, and keeps the logs of removed tasks, until the result is dropped.

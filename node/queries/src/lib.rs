@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access_port;
 mod disk;
 mod events;
 mod ingress;

@@ -6,12 +6,13 @@ use crate::questions::{
     CheckNetwork, FindMissingPaths, ListBackups, ReadRequestHistory, ReadUsage, TEXT_LENGTH_MAX,
 };
 use crate::storage::Storage;
-use crate::{disk, events, log_stream, prune, usage};
+use crate::{access_port, disk, events, log_stream, prune, usage};
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_history::events::Journal;
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
+use shoal_model::access::port::{CheckAccessPort, PortCheck};
 use shoal_model::automation::ReadTaskLoads;
 use shoal_model::error::{chain, printable};
 use shoal_model::floating::HoldAddresses;
@@ -25,7 +26,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 /// How long a look at paths may take. One of them may be on a network file system that hangs.
 const PATHS_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -42,6 +43,8 @@ pub struct Responder {
     pub requests: RequestRecorder,
     pub proxy: Arc<dyn OwnProxy>,
     pub floating: FloatingHandle,
+    /// The API's server writes the state of its listener here.
+    pub access_port: watch::Sender<PortCheck>,
     /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the bulk port.
     pub runtime: Handle,
 }
@@ -51,7 +54,13 @@ impl OwnNode for Responder {
         let engine = &self.storage.engine;
         match method {
             Method::NetCheck => {
-                Box::pin(answer::<CheckNetwork>(stream, async move |()| net_check(engine).await))
+                Box::pin(answer::<CheckNetwork>(stream, async move |()| {
+                    let mut check = net_check(engine).await?;
+                    let port = access_port::current(&self.access_port.subscribe()).await;
+                    check.firewall_warnings.extend(port.firewall);
+                    check.firewall_warnings.extend(port.problem.map(|problem| format!("the access port is not served: {problem}")));
+                    Ok(check)
+                }))
             }
             Method::Usage => Box::pin(answer::<ReadUsage>(stream, async move |()| {
                 Ok(json::write(&usage::read(engine).await?))
@@ -70,6 +79,9 @@ impl OwnNode for Responder {
             })),
             Method::CheckProxy => Box::pin(answer::<CheckProxy>(stream, async move |()| {
                 Ok(ingress::check_proxy(&*self.proxy).await)
+            })),
+            Method::CheckAccessPort => Box::pin(answer::<CheckAccessPort>(stream, async move |question| {
+                Ok(access_port::check(self.access_port.subscribe(), question).await)
             })),
             Method::ConnectToIngress => {
                 Box::pin(answer::<ConnectToIngress>(stream, async move |address| {

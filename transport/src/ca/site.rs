@@ -181,9 +181,9 @@ pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509E
     self_signed_root(key, name, extensions, now)
 }
 
-/// Makes the root of the access port. Only clients of that port are meant to trust it.
-pub fn port_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509Error> {
-    let name = x509::name(&[(CN, "Shoal access port"), (O, &cluster_id.to_string())])?;
+/// Makes the root of the access port. Strangers see it, so it does not name the cluster.
+pub fn port_root(now: Timestamp) -> Result<RootCa, X509Error> {
+    let name = x509::name(&[(CN, "Shoal access port")])?;
     let extensions = vec![
         critical(&BasicConstraints { ca: true, path_len_constraint: Some(0) })?,
         critical(&KeyUsage(KeyUsages::KeyCertSign.into()))?,

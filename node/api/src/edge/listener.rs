@@ -2,25 +2,23 @@
 //!
 //! The server sees every client as a unix stream with its [`Caller`]. A TLS client is relayed through a socket pair.
 
-use super::peer;
+use super::{peer, tls_relay};
 use crate::caller::{Caller, Permission};
 use crate::refusal::Refusals;
 use crate::socket_file::SocketFile;
-use crate::{hangup, socket_keeper};
+use crate::socket_keeper;
 use http::StatusCode;
-use nix::sys::socket::{setsockopt, sockopt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use shoal_spawn::JoinHandle;
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
@@ -28,8 +26,6 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 /// Clients that have not shown a certificate yet. The oldest makes room, so strangers can't use up descriptors.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-const KEEPALIVE_IDLE_S: u32 = 30;
-const RELAY_BUFFER_BYTES: usize = 32 << 10;
 const SOCKET_MODE: u32 = 0o660;
 /// The read-only socket is guarded by its directory. Any user of a container that has the file mounted can then use it.
 const READ_ONLY_SOCKET_MODE: u32 = 0o666;
@@ -256,33 +252,12 @@ async fn pass_on(
     clients.send((stream, caller)).await.map_err(io::Error::other)
 }
 
-async fn relay(mut tls: TlsStream<TcpStream>, clients: mpsc::Sender<Client>) -> io::Result<()> {
-    let (tcp, session) = tls.get_ref();
+async fn relay(tls: TlsStream<TcpStream>, clients: mpsc::Sender<Client>) -> io::Result<()> {
+    let (_, session) = tls.get_ref();
     let certificate = session.peer_certificates().and_then(|chain| chain.first());
     let name = certificate.and_then(|der| shoal_transport::common_name(der));
     let caller = Caller::new(name.as_deref().unwrap_or("unnamed certificate"), Permission::Write);
-    tcp.set_nodelay(true)?;
-    // Only a probe tells a client that is gone from one that has nothing more to send.
-    setsockopt(tcp, sockopt::KeepAlive, &true)?;
-    setsockopt(tcp, sockopt::TcpKeepIdle, &KEEPALIVE_IDLE_S)?;
-    let gone = hangup::gone(Arc::new(tcp.as_fd().try_clone_to_owned()?))?;
-    let (mut ours, theirs) = UnixStream::pair()?;
+    let (ours, theirs) = UnixStream::pair()?;
     clients.send((theirs, caller)).await.map_err(io::Error::other)?;
-    let (mut from_client, mut to_client) = tokio::io::split(&mut tls);
-    let (from_server, mut to_server) = ours.split();
-    let requests = async {
-        // The server may stop reading before its last answer has been relayed.
-        drop(tokio::io::copy(&mut from_client, &mut to_server).await);
-        drop(to_server.shutdown().await);
-        gone.await
-    };
-    let responses = async {
-        let mut from_server = tokio::io::BufReader::with_capacity(RELAY_BUFFER_BYTES, from_server);
-        tokio::io::copy(&mut from_server, &mut to_client).await?;
-        to_client.shutdown().await
-    };
-    tokio::select! {
-        ended = requests => ended,
-        ended = responses => ended,
-    }
+    tls_relay::relay(tls, ours, std::future::ready(())).await
 }

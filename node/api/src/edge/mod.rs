@@ -7,8 +7,10 @@
 pub(crate) mod listener;
 pub(crate) mod openapi;
 mod peer;
+pub(crate) mod port;
 pub(crate) mod redact;
 pub(crate) mod table;
+mod tls_relay;
 pub(crate) mod tunnel;
 pub(crate) mod turns;
 pub(crate) mod v1;

@@ -1,6 +1,7 @@
 //! The endpoints, one module per kind of object.
 
 mod absent;
+mod access_port;
 mod alerts;
 mod allowances;
 mod archive;
@@ -63,6 +64,7 @@ use shoal_wire::v1::cluster::OPENAPI;
 pub(crate) fn table() -> Vec<Route> {
     let modules = [
         absent::routes,
+        access_port::routes,
         alerts::routes,
         allowances::routes,
         archive::routes,

@@ -1,0 +1,186 @@
+//! Accepts the connections of the access port, ends their TLS, and cuts those that may no longer go on.
+//!
+//! All of that runs on one thread, which exists only while the port is open. So no flood of handshakes delays the threads
+//! that answer the daemon's sockets and send the node's heartbeats.
+
+use super::peer::Peer;
+use super::requests::Requests;
+use super::tls::Tls;
+use crate::edge::tls_relay;
+use nix::sys::socket::{setsockopt, sockopt};
+use shoal_model::access::CredentialDigest;
+use shoal_transport::unauthenticated::{PeerGuard, Unauthenticated};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Connections that have not logged in. Beyond that, the address that has most of them loses its oldest.
+const STRANGERS_MAX: usize = 256;
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a stranger has after the handshake to send a request and read the answer. A login may wait for a provider.
+const STRANGER_TIME_MAX: Duration = Duration::from_secs(30);
+/// A connection is cut this much later than it has to go, so that whoever has logged out or closed the port learns of it.
+const LAST_ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+/// What the kernel holds in each direction between the relay and the server.
+const PAIR_BUFFER_BYTES: usize = 32 << 10;
+const BACKLOG: u32 = 1_024;
+/// The pause after a failure to accept a connection, for example without descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// A port that listens. Dropping it ends all its connections.
+pub(super) struct Listener {
+    /// For the next handshakes.
+    pub(super) tls: watch::Sender<Arc<Tls>>,
+    closing: DropGuard,
+    /// Cancelled once the socket is closed.
+    released: CancellationToken,
+}
+
+/// What the connections of one listener share.
+struct Shared {
+    requests: Arc<Requests>,
+    tls: watch::Receiver<Arc<Tls>>,
+    strangers: Unauthenticated,
+    closed: CancellationToken,
+    /// The daemon's ordinary runtime, on which requests are answered.
+    runtime: Handle,
+}
+
+impl Listener {
+    /// Listens at all addresses of the machine.
+    pub(super) fn open(number: u16, tls: Tls, requests: Arc<Requests>) -> io::Result<Self> {
+        let socket = bind(number)?.into_std()?;
+        let (tls, current) = watch::channel(Arc::new(tls));
+        let (closed, released) = (CancellationToken::new(), CancellationToken::new());
+        let shared = Arc::new(Shared {
+            requests,
+            tls: current,
+            strangers: Unauthenticated::default(),
+            closed: closed.clone(),
+            runtime: Handle::current(),
+        });
+        let releasing = released.clone().drop_guard();
+        let (started, outcome) = std::sync::mpsc::sync_channel(1);
+        std::thread::Builder::new().name("shoal-access".to_owned()).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let prepared = runtime.and_then(|runtime| {
+                let socket = runtime.block_on(async { TcpListener::from_std(socket) })?;
+                Ok((runtime, socket))
+            });
+            match prepared {
+                Ok((runtime, socket)) => {
+                    drop(started.send(Ok(())));
+                    runtime.block_on(shared.run(socket, releasing));
+                }
+                Err(err) => drop(started.send(Err(err))),
+            }
+        })?;
+        outcome.recv().map_err(io::Error::other)??;
+        Ok(Self { tls, closing: closed.drop_guard(), released })
+    }
+
+    /// Returns once the port is free. The connections end a moment later.
+    pub(super) async fn close(self) {
+        drop(self.closing);
+        self.released.cancelled().await;
+    }
+}
+
+/// One socket serves both families, unless the kernel has no IPv6.
+fn bind(number: u16) -> io::Result<TcpListener> {
+    let (socket, everywhere) = match TcpSocket::new_v6() {
+        Ok(socket) => {
+            setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
+            (socket, IpAddr::from(Ipv6Addr::UNSPECIFIED))
+        }
+        Err(_) => (TcpSocket::new_v4()?, IpAddr::from(Ipv4Addr::UNSPECIFIED)),
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::new(everywhere, number))?;
+    socket.listen(BACKLOG)
+}
+
+impl Shared {
+    /// The connections are tasks of the thread's runtime, and end with it.
+    async fn run(self: Arc<Self>, socket: TcpListener, releasing: DropGuard) {
+        while let Some(accepted) = self.closed.run_until_cancelled(socket.accept()).await {
+            let Ok((stream, from)) = accepted else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+            let this = Arc::clone(&self);
+            shoal_spawn::spawn(async move {
+                if let Err(err) = this.serve(stream, from).await {
+                    tracing::debug!(%from, %err, "a connection to the access port has failed");
+                }
+            });
+            // The new connection makes its room before the next one is taken.
+            tokio::task::yield_now().await;
+        }
+        drop(socket);
+        drop(releasing);
+        sleep(LAST_ANSWER_TIME_MAX).await;
+    }
+
+    async fn serve(&self, stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+        let place = self.strangers.enter(from.ip());
+        self.strangers.evict_beyond(STRANGERS_MAX);
+        let tls = Arc::clone(&self.tls.borrow());
+        let handshake = timeout(HANDSHAKE_TIME_MAX, tls.accept(stream));
+        let Some(stream) = place.evicted.run_until_cancelled(handshake).await else {
+            return Ok(());
+        };
+        let stream = stream??;
+        place.note_call();
+        let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let certificate = certificate.map(|der| CredentialDigest::of_certificate(der));
+        let peer = Arc::new(Peer::new(from, certificate));
+        let (ours, _ending) = self.start_server(&peer)?;
+        tokio::select! {
+            ended = tls_relay::relay(stream, ours, peer.logged_in.cancelled()) => ended,
+            () = self.must_go(&peer, place) => Ok(()),
+        }
+    }
+
+    /// Returns the way to a server for one connection, and a guard that tells it when the connection has ended.
+    fn start_server(&self, peer: &Arc<Peer>) -> io::Result<(UnixStream, DropGuard)> {
+        let (ours, theirs) = UnixStream::pair()?;
+        for end in [&ours, &theirs] {
+            setsockopt(end, sockopt::SndBuf, &PAIR_BUFFER_BYTES)?;
+        }
+        let theirs = theirs.into_std()?;
+        let (requests, peer) = (Arc::clone(&self.requests), Arc::clone(peer));
+        let (closed, ended) = (self.closed.clone(), CancellationToken::new());
+        let ending = ended.clone().drop_guard();
+        shoal_spawn::spawn_on(&self.runtime, async move {
+            let Ok(theirs) = UnixStream::from_std(theirs) else { return };
+            let logged_in = peer.logged_in.clone();
+            let mut serving = requests.serve(theirs, peer, closed);
+            // A request that has begun is finished, but that of a stranger must not outlast the stranger's place.
+            if ended.run_until_cancelled(&mut serving).await.is_none() && logged_in.is_cancelled() {
+                serving.await;
+            }
+        });
+        Ok((ours, ending))
+    }
+
+    /// Ends when a stranger has to make room or has had its time, and when a login no longer holds.
+    async fn must_go(&self, peer: &Peer, place: PeerGuard<'_>) {
+        tokio::select! {
+            biased;
+            () = peer.logged_in.cancelled() => {}
+            () = place.evicted.cancelled() => return,
+            () = sleep(STRANGER_TIME_MAX) => return,
+        }
+        drop(place);
+        peer.login_ended(&*self.requests.api.control).await;
+        sleep(LAST_ANSWER_TIME_MAX).await;
+    }
+}

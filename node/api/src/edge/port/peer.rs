@@ -1,0 +1,117 @@
+//! The client of one connection to the access port, and the login that its open request relies on.
+
+use crate::error::{ApiError, ApiResult};
+use crate::ops::ControlOps;
+use futures_util::future::OptionFuture;
+use parking_lot::Mutex;
+use shoal_model::access::{Authenticated, CredentialDigest};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// One identity may have this share of all connections: a quarter.
+const IDENTITY_SHARE: usize = 4;
+
+/// The client of one connection.
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    /// Of the certificate whose key the client has used in the handshake.
+    pub(super) certificate: Option<CredentialDigest>,
+    /// Cancelled at the first request with a valid credential.
+    pub(super) logged_in: CancellationToken,
+    /// That of the latest request. HTTP/1.1 begins a request only after the answer to the last one has ended.
+    login: watch::Sender<Option<Authenticated>>,
+    slot: Mutex<Option<Slot>>,
+}
+
+impl Peer {
+    pub(super) fn new(address: SocketAddr, certificate: Option<CredentialDigest>) -> Self {
+        Self { address, certificate, logged_in: CancellationToken::new(), login: watch::Sender::new(None), slot: Mutex::new(None) }
+    }
+
+    /// Notes the login of a new request, and counts the connection for its identity.
+    pub(super) fn log_in(&self, login: &Authenticated, slots: &Arc<Slots>) -> ApiResult<()> {
+        let (name, mut slot) = (login.access.name(), self.slot.lock());
+        if slot.as_ref().is_none_or(|held| held.name != name) {
+            *slot = Some(slots.take(name)?);
+        }
+        self.login.send_if_modified(|latest| latest.replace(login.clone()).as_ref() != Some(login));
+        self.logged_in.cancel();
+        Ok(())
+    }
+
+    /// Ends once the login of the latest request no longer holds.
+    pub(super) async fn login_ended(&self, control: &dyn ControlOps) {
+        let mut logins = self.login.subscribe();
+        loop {
+            let latest = logins.borrow_and_update().clone();
+            let ended = OptionFuture::from(latest.map(|login| control.login_ended(login)));
+            tokio::select! {
+                Some(()) = ended => return,
+                _ = logins.changed() => {}
+            }
+        }
+    }
+}
+
+/// Counts the connections of those who have logged in. Strangers and the daemon's sockets have bounds of their own.
+pub(super) struct Slots {
+    connections_max: usize,
+    held: Mutex<BTreeMap<String, usize>>,
+}
+
+struct Slot {
+    all: Arc<Slots>,
+    name: String,
+}
+
+impl Slots {
+    pub(super) fn new(connections_max: usize) -> Self {
+        Self { connections_max, held: Mutex::default() }
+    }
+
+    fn take(self: &Arc<Self>, name: &str) -> ApiResult<Slot> {
+        let mut held = self.held.lock();
+        let own = held.get(name).copied().unwrap_or(0);
+        if own >= self.connections_max / IDENTITY_SHARE {
+            return Err(ApiError::unavailable(format!(
+                "`{name}` has {own} connections to this manager: close some of its tabs, \
+                 terminals and followed logs"
+            )));
+        }
+        if held.values().sum::<usize>() >= self.connections_max {
+            let most = self.connections_max;
+            return Err(ApiError::unavailable(format!(
+                "this manager's access port is at its limit of {most} connections: try again later"
+            )));
+        }
+        held.insert(name.to_owned(), own + 1);
+        Ok(Slot { all: Arc::clone(self), name: name.to_owned() })
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut held = self.all.held.lock();
+        if let Some(count) = held.remove(&self.name).filter(|count| *count > 1) {
+            held.insert(self.name.clone(), count - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_identity_cannot_take_all_connections() {
+        let slots = Arc::new(Slots::new(8));
+        let take_all = |name| Vec::from_iter((0..9).filter_map(|_| slots.take(name).ok()));
+        let held = ["a", "b", "c", "d", "e"].map(take_all);
+        assert_eq!(held.each_ref().map(Vec::len), [2, 2, 2, 2, 0]);
+        drop(held);
+        assert!(slots.held.lock().is_empty());
+    }
+}

@@ -1,0 +1,50 @@
+//! What the access port needs from the daemon.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use http_body_util::combinators::UnsyncBoxBody;
+use shoal_model::access::port::{AccessPort, PortCheck};
+use shoal_model::certificate::Issued;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+
+/// The dependencies of the access port.
+pub struct PortOptions {
+    pub ops: Arc<dyn PortOps>,
+    pub page: ServePage,
+    /// Is told whether this node listens.
+    pub report: watch::Sender<PortCheck>,
+}
+
+/// This node's copy of the store, as far as the access port needs it.
+pub trait PortOps: Send + Sync + 'static {
+    /// `None` unless this node runs a manager and the port is open.
+    fn setup(&self) -> Option<PortSetup>;
+
+    /// Ends once [`Self::setup`] may have another result than at this call.
+    fn setup_changed(&self) -> BoxFuture<'static, ()>;
+}
+
+/// All that a manager's listener is made from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PortSetup {
+    pub port: AccessPort,
+    /// The addresses at which clients may reach this manager.
+    pub addresses: Vec<IpAddr>,
+    /// The certificate of the port's name, once it has one.
+    pub named: Option<Issued>,
+}
+
+/// The dashboard's server, which `shoal ui` runs too. It is one more client of the API, and has no rights of its own.
+///
+/// For a request without a login it gets no [`Connect`], and then serves only the page's files.
+pub type ServePage = fn(Request<PageBody>, Option<Connect>) -> BoxFuture<'static, Response<PageBody>>;
+
+pub type PageBody = UnsyncBoxBody<Bytes, io::Error>;
+
+/// Opens a connection to the API on which every request counts as sent with the browser's credential.
+pub type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;

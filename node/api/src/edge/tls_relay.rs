@@ -1,0 +1,50 @@
+//! Relays a TLS connection to the server, which sees every client as a unix stream.
+
+use crate::hangup;
+use nix::sys::socket::{setsockopt, sockopt};
+use std::io;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::server::TlsStream;
+
+const KEEPALIVE_IDLE_S: u32 = 30;
+const BUFFER_BYTES: usize = 32 << 10;
+/// What is read from a client before it is trusted. The largest head of a request fits, with the body of a login.
+const UNTRUSTED_BYTES_MAX: u64 = 96 << 10;
+
+/// Ends when either side closes or fails. Beyond its first bytes, the client is read only once `trusted` has ended.
+pub(super) async fn relay(
+    mut tls: TlsStream<TcpStream>,
+    mut server: UnixStream,
+    trusted: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let (tcp, _) = tls.get_ref();
+    tcp.set_nodelay(true)?;
+    // Only a probe tells a client that is gone from one that has nothing more to send.
+    setsockopt(tcp, sockopt::KeepAlive, &true)?;
+    setsockopt(tcp, sockopt::TcpKeepIdle, &KEEPALIVE_IDLE_S)?;
+    let gone = hangup::gone(Arc::new(tcp.as_fd().try_clone_to_owned()?))?;
+    let (from_client, mut to_client) = tokio::io::split(&mut tls);
+    let (from_server, mut to_server) = server.split();
+    let requests = async {
+        // The server may stop reading before its last answer has been relayed, so a failure here ends nothing.
+        let mut first = from_client.take(UNTRUSTED_BYTES_MAX);
+        if tokio::io::copy(&mut first, &mut to_server).await.is_ok() && first.limit() == 0 {
+            trusted.await;
+            drop(tokio::io::copy(&mut first.into_inner(), &mut to_server).await);
+        }
+        drop(to_server.shutdown().await);
+        gone.await
+    };
+    let responses = async {
+        let mut from_server = tokio::io::BufReader::with_capacity(BUFFER_BYTES, from_server);
+        tokio::io::copy(&mut from_server, &mut to_client).await?;
+        to_client.shutdown().await
+    };
+    tokio::select! {
+        ended = requests => ended,
+        ended = responses => ended,
+    }
+}
