@@ -26,7 +26,8 @@ const SERVER: Server = Server {
 fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
-        None => daemon::run_if_invoked(SERVE_PAGE).unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
+        None => daemon::run_if_invoked(SERVE_PAGE)
+            .unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
     }
 }
 

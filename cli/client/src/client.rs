@@ -120,6 +120,11 @@ impl Client {
         }
     }
 
+    /// A client inside of the daemon, which knows no flags, variables or contexts.
+    pub(crate) fn in_daemon(dialer: Dialer) -> Self {
+        Self { is_trusted: true, ..Self::untrusted(dialer) }
+    }
+
     /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are reused.
     pub(crate) fn limited(self, limit: Limit) -> Self {
         Self { limit: Some(limit), ..self }

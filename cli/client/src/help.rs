@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Applications in a cluster", "deploy stack service route ingress cert secret config ui"),
     (
         "The cluster and its machines",
-        "status machine install uninstall init join join-token leave node swarm net usage doctor daemon playground",
+        "status machine install uninstall init join join-token leave node swarm access net usage doctor daemon playground",
     ),
     (
         "Containers on one machine",

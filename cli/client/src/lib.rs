@@ -18,7 +18,8 @@
 //! * `machine` sets up servers over ssh, and keeps no state of its own. See docs/reference/machines.md.
 //! * [`server`] hands on the commands that only a Linux server runs.
 //! * `ui` is the dashboard's server. It keeps no state, and decides nothing about rights. `cli/build.rs` embeds the
-//!   page from `web/dist`. See docs/reference/dashboard.md.
+//!   page from `web/dist`. The daemon serves it on the access port through [`serve_page`]. See
+//!   docs/reference/dashboard.md.
 //!
 //! # What it never does
 //!
@@ -66,7 +67,7 @@ mod volume_programs;
 mod wait;
 
 pub use error::usage;
-pub use ui::PageFiles;
+pub use ui::{PageFiles, serve_page};
 
 use args::daemon::{NetdArgs, ShimArgs};
 use args::{Cli, Command};

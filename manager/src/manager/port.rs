@@ -11,8 +11,10 @@ impl ManagerHandle {
         let mut changes = self.store().watch();
         let own = self.parts.node_id;
         let matters = move |change: &Change| {
-            matches!(change.key, ObjectKey::Cluster | ObjectKey::Entrance | ObjectKey::Certificate(_))
-                || change.key == ObjectKey::Node(own)
+            matches!(
+                change.key,
+                ObjectKey::Cluster | ObjectKey::Entrance | ObjectKey::Certificate(_)
+            ) || change.key == ObjectKey::Node(own)
         };
         Box::pin(async move {
             loop {

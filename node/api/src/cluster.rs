@@ -129,6 +129,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::ListRoutes(_)
             | Is::GetEntrance(_)
             | Is::GetDnsRecords(_)
+            | Is::GetAccessPort(_)
             | Is::ListReceivers(_)
             | Is::ListAllowances(_)
             | Is::ListSilences(_)

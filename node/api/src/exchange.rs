@@ -35,7 +35,8 @@ const CLUSTER_PATHS: [&str; 9] =
     ["configs", "info", "networks", "nodes", "secrets", "services", "shoal", "swarm", "tasks"];
 
 /// Answers a request, or tells the client why there is no room for it.
-pub(crate) type Answer = Arc<dyn Fn(ApiResult<Request>) -> BoxFuture<'static, Response> + Send + Sync>;
+pub(crate) type Answer =
+    Arc<dyn Fn(ApiResult<Request>) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Serves the requests of one connection, one after the other.
 pub(crate) async fn serve_connection(

@@ -3,15 +3,15 @@
 use crate::caller::Caller;
 use crate::connections::{self, Connection, Connections, IDLE_MAX, connections_max};
 use crate::edge::listener::{Client, Listener};
+use crate::edge::port::{self, PortOptions};
 use crate::edge::table::Table;
 use crate::edge::tunnel::TunnelClients;
 use crate::edge::turns::Turns;
+use crate::exchange::{self, Answer};
 use crate::handover::{OpenStreams, Parking};
 use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
-use crate::state::Api;
 use crate::routes;
-use crate::exchange::{self, Answer};
-use crate::edge::port::{self, PortOptions};
+use crate::state::Api;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::sys::socket::{MsgFlags, recv};
@@ -166,7 +166,12 @@ impl ApiServer {
 
 impl Serving {
     /// Serves every client that the listeners, the tunnels and the access port let in. Never returns.
-    async fn accept(&self, listeners: &[Listener], tunnels: Option<TunnelClients>, port: Option<PortOptions>) {
+    async fn accept(
+        &self,
+        listeners: &[Listener],
+        tunnels: Option<TunnelClients>,
+        port: Option<PortOptions>,
+    ) {
         let (admitted, mut clients) = mpsc::channel(1);
         let listening = listeners.iter().map(|listener| listener.admit(&admitted));
         let tunnelling = async {
@@ -228,4 +233,3 @@ async fn is_http2(
     };
     Some(start == *b"PRI")
 }
-

@@ -57,7 +57,7 @@ pub use lifecycle::{Lifecycle, join_token};
 pub use machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 pub use options::{NodeOptions, Program};
 pub use preflight::{Preflight, preflight};
-pub use shoal_api::ServePage;
 pub use process::{
     main, netd_main, proxy_keeper_main, proxy_main, socket_keeper_main, streams_main,
 };
+pub use shoal_api::ServePage;

@@ -17,8 +17,8 @@ use crate::status::Reporter;
 use crate::systemd;
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ApiOptions, ApiServer, DaemonSettings, Listener, MetricsServer, PortOptions, ServePage, SocketFile, TaskTunnels,
-    TunnelClients,
+    ApiOptions, ApiServer, DaemonSettings, Listener, MetricsServer, PortOptions, ServePage,
+    SocketFile, TaskTunnels, TunnelClients,
 };
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};

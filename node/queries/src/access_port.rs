@@ -6,7 +6,10 @@ use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
 use tokio::sync::watch;
 
 /// Waits for the expected state, because this manager's store may be a moment behind that of the one who asks.
-pub(crate) async fn check(mut reports: watch::Receiver<PortCheck>, question: CheckAccessPort) -> PortCheck {
+pub(crate) async fn check(
+    mut reports: watch::Receiver<PortCheck>,
+    question: CheckAccessPort,
+) -> PortCheck {
     let settled = reports.wait_for(|report| report.listening == question.expected);
     drop(tokio::time::timeout(SETTLE_TIME_MAX, settled).await);
     current(&reports).await

@@ -53,15 +53,15 @@ impl OwnNode for Responder {
     fn serve(&self, method: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
         let engine = &self.storage.engine;
         match method {
-            Method::NetCheck => {
-                Box::pin(answer::<CheckNetwork>(stream, async move |()| {
-                    let mut check = net_check(engine).await?;
-                    let port = access_port::current(&self.access_port.subscribe()).await;
-                    check.firewall_warnings.extend(port.firewall);
-                    check.firewall_warnings.extend(port.problem.map(|problem| format!("the access port is not served: {problem}")));
-                    Ok(check)
-                }))
-            }
+            Method::NetCheck => Box::pin(answer::<CheckNetwork>(stream, async move |()| {
+                let mut check = net_check(engine).await?;
+                let port = access_port::current(&self.access_port.subscribe()).await;
+                check.firewall_warnings.extend(port.firewall);
+                check.firewall_warnings.extend(
+                    port.problem.map(|problem| format!("the access port is not served: {problem}")),
+                );
+                Ok(check)
+            })),
             Method::Usage => Box::pin(answer::<ReadUsage>(stream, async move |()| {
                 Ok(json::write(&usage::read(engine).await?))
             })),
@@ -80,9 +80,11 @@ impl OwnNode for Responder {
             Method::CheckProxy => Box::pin(answer::<CheckProxy>(stream, async move |()| {
                 Ok(ingress::check_proxy(&*self.proxy).await)
             })),
-            Method::CheckAccessPort => Box::pin(answer::<CheckAccessPort>(stream, async move |question| {
-                Ok(access_port::check(self.access_port.subscribe(), question).await)
-            })),
+            Method::CheckAccessPort => {
+                Box::pin(answer::<CheckAccessPort>(stream, async move |question| {
+                    Ok(access_port::check(self.access_port.subscribe(), question).await)
+                }))
+            }
             Method::ConnectToIngress => {
                 Box::pin(answer::<ConnectToIngress>(stream, async move |address| {
                     Ok(ingress::connect(address).await)

@@ -7,6 +7,7 @@
     reason = "doc comments are the help that users see, and brackets mean that a word may be left out"
 )]
 
+pub(crate) mod access;
 pub(crate) mod alert;
 pub(crate) mod build;
 pub(crate) mod certificate;
@@ -88,6 +89,9 @@ pub(crate) enum Command {
     /// Send alerts when something goes wrong, and silence them
     #[command(subcommand)]
     Alert(alert::AlertCommand),
+    /// Manage the port on which people and CI jobs log in
+    #[command(subcommand)]
+    Access(access::AccessCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),

@@ -12,9 +12,9 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::scope::Scope;
 use crate::commands::{
-    alert, certificate, container, context, copy, image, ingress, inspect, logs, net, network,
-    node, registry, remote, route, run, secret, service, stack, stats, status, swarm, system,
-    until_interrupted, volume,
+    access, alert, certificate, container, context, copy, image, ingress, inspect, logs, net,
+    network, node, registry, remote, route, run, secret, service, stack, stats, status, swarm,
+    system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::connection::roster::Roster;
@@ -54,6 +54,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Service(command) => service::dispatch(client, command).await,
         Command::Deploy { project_name, args } => stack::deploy(client, &args, project_name).await,
         Command::Stack(command) => stack::dispatch(client, command).await,
+        Command::Access(command) => access::dispatch(client, command).await,
         Command::Alert(command) => alert::dispatch(client, command).await,
         Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,

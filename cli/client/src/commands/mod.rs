@@ -1,5 +1,6 @@
 //! The client commands: parse, one request, render.
 
+mod access;
 mod alert;
 pub(crate) mod authority;
 mod backup;

@@ -37,6 +37,7 @@ impl Scope {
             | Command::Ingress(_)
             | Command::Secret(_)
             | Command::Config(_)
+            | Command::Access(_)
             | Command::Alert(_)
             | Command::Net(_)
             | Command::Login(_)

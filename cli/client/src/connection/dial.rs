@@ -27,6 +27,9 @@ use tokio_rustls::TlsConnector;
 
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 
+/// Opens a connection to the daemon of this very process.
+pub(crate) type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
+
 /// A daemon as the user names it.
 pub(crate) struct Endpoint {
     pub(crate) host: String,
@@ -48,6 +51,7 @@ pub(crate) struct Dialer {
 
 enum Transport {
     Unix(String),
+    InDaemon(Connect),
     Tcp {
         name: String,
         port: u16,
@@ -103,6 +107,11 @@ impl Dialer {
     pub(crate) fn through(host: String, login: Login, command: &str) -> Self {
         let relay = Box::new(Relay::new(login, command.to_owned()));
         Self::by(host, Transport::Ssh { relay, client: None })
+    }
+
+    /// Reaches the daemon in which this code runs.
+    pub(crate) fn in_daemon(connect: Connect) -> Self {
+        Self::by("this manager".to_owned(), Transport::InDaemon(connect))
     }
 
     fn by(host: String, way: Transport) -> Self {
@@ -227,6 +236,7 @@ impl Dialer {
     async fn open(&self, slot: Option<Slot>) -> io::Result<Box<dyn Stream>> {
         match &self.way {
             Transport::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            Transport::InDaemon(connect) => Ok(Box::new(connect()?)),
             Transport::Ssh { relay, .. } => match slot {
                 Some(slot) => relay.open(slot).await,
                 None => relay.open(relay.slot().await).await,

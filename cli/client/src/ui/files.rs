@@ -1,8 +1,10 @@
 //! The files of the page, which the binary holds.
 
 use super::answer::{self, Answer};
+use crate::connection::pool::Body;
 use crate::error::{CliError, Result};
 use hyper::header::{CONTENT_ENCODING, HeaderValue};
+use hyper::{Method, Request};
 
 const INDEX: &str = "index.html";
 
@@ -18,8 +20,10 @@ pub(super) fn require_page(files: PageFiles) -> Result<()> {
     ))
 }
 
-/// The file at `path`, if there is one. Every browser accepts gzip.
-pub(super) fn find(files: PageFiles, path: &str) -> Option<Answer> {
+/// The file that the request asks for, if there is one. Every browser accepts gzip.
+pub(super) fn find(files: PageFiles, request: &Request<Body>) -> Option<Answer> {
+    let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let path = only_reads.then(|| request.uri().path())?;
     let wanted = if path == "/" { INDEX } else { path.strip_prefix('/')? };
     let (name, bytes) = files.iter().find(|(name, _)| *name == wanted)?;
     let content_type = match name.rsplit('.').next() {

@@ -1,4 +1,7 @@
-//! `shoal ui`: serves the dashboard on loopback, and passes its requests on to the daemon.
+//! The dashboard's server: serves the page, and passes its requests on to the daemon.
+//!
+//! `shoal ui` runs it on loopback (`loopback`), and a manager's daemon on the access port (`port`). They differ only in
+//! how a browser logs in, and share `routes`.
 //!
 //! *Absent:* state, and decisions about rights. `access` decides who may talk to this server; what that party may then
 //! do is up to the daemon. docs/reference/dashboard.md has the protocol.
@@ -7,11 +10,14 @@ mod access;
 mod answer;
 mod browser;
 mod files;
+mod loopback;
+mod port;
 mod routes;
 mod socket;
 mod terminal;
 
 pub use files::PageFiles;
+pub use port::serve_page;
 
 use crate::args::GlobalFlags;
 use crate::args::ui::UiArgs;
@@ -25,7 +31,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use routes::Server;
+use loopback::Server;
 use shoal_wire::v1::limit::Limit;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};

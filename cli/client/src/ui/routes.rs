@@ -1,85 +1,59 @@
-//! What the server answers. Only the page's own files and the login are open without the token.
+//! What the server answers to a browser that has logged in. `shoal ui` and the access port share it.
 
-use super::access::Access;
 use super::answer::{self, Answer, Failure};
-use super::files::{self, PageFiles};
 use super::socket::{Sockets, Source};
 use super::terminal;
-use crate::client::{Call, Client};
-use crate::commands::print;
+use crate::client::{Call, Client, protocol};
 use crate::commands::stack::deploy_edit;
-use crate::connection::{SHOAL_SOCKET, context};
-use crate::program::program_name;
+use crate::connection::pool::Body;
 use futures_util::FutureExt as _;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, UPGRADE};
 use hyper::{Method, Request, StatusCode};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use shoal_wire::v1::ERROR_CODE_HEADER;
-use shoal_wire::v1::limit::Limit;
 use std::io;
 use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
-const LOGIN_BYTES_MAX: usize = 1 << 10;
 /// Leaves room for the escapes of JSON.
 const EDIT_BYTES_MAX: usize = 2 * shoal_compose::FILE_BYTES_MAX;
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-pub(super) struct Server {
+/// Compose files that this process works on at a time. A large one takes seconds and much memory.
+static EDITS: Semaphore = Semaphore::const_new(2);
+
+/// The way from a browser to the daemon.
+pub(super) struct Routes {
     client: Client,
-    limit: Limit,
-    access: Access,
-    files: PageFiles,
+    session: Session,
     sockets: Sockets,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Login {
-    code: String,
-}
-
+/// What the page is told about its server.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct LoggedIn<'a> {
-    token: &'a str,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Session<'a> {
-    context: &'a str,
-    host: &'a str,
-    read_only: bool,
+pub(super) struct Session {
+    pub(super) context: String,
+    pub(super) host: String,
+    pub(super) read_only: bool,
     /// How a command line for the same daemon begins.
-    command: String,
+    pub(super) command: String,
 }
 
-impl Server {
-    /// `limit` is that of `client`.
-    pub(super) fn new(client: Client, limit: Limit, access: Access, files: PageFiles) -> Self {
-        Self { client, limit, access, files, sockets: Sockets::new() }
+impl Routes {
+    pub(super) fn new(client: Client, session: Session) -> Self {
+        Self { client, session, sockets: Sockets::new() }
     }
 
-    pub(super) async fn answer(&self, request: Request<Incoming>) -> Answer {
-        answer::secured(self.route(request).await.unwrap_or_else(Failure::into_answer))
-    }
-
-    async fn route(&self, request: Request<Incoming>) -> Result<Answer, Failure> {
+    /// The caller has checked the browser's login.
+    pub(super) async fn answer(&self, request: Request<Body>) -> Result<Answer, Failure> {
         let method = request.method().clone();
         let uri = request.uri().clone();
-        self.access.check_origin(&method, request.headers())?;
-        let only_reads = matches!(method, Method::GET | Method::HEAD);
-        if let Some(file) = files::find(self.files, uri.path()).filter(|_| only_reads) {
-            return Ok(file);
-        }
-        if (&method, uri.path()) == (&Method::POST, "/ui/login") {
-            return self.log_in(request).await;
-        }
-        self.access.check_token(request.headers())?;
-        let target = uri.path_and_query().and_then(|it| it.as_str().strip_prefix("/api/"));
+        let target = uri.path_and_query().and_then(|whole| whole.as_str().strip_prefix("/api/"));
         if let Some(target) = target {
             let client =
                 if is_of_machine(target) { self.client.of_machine() } else { self.client.clone() };
@@ -87,44 +61,36 @@ impl Server {
             if method == Method::GET && request.headers().contains_key(UPGRADE) {
                 return self.sockets.accept(request, stream(call).boxed());
             }
+            let only_reads = matches!(method, Method::GET | Method::HEAD);
             let failure = if only_reads { Failure::from } else { Failure::of_write };
             return forward(call, request).await.map_err(failure);
         }
-        match (method, &uri.path().split('/').collect::<Vec<_>>()[..]) {
-            (Method::GET, ["", "ui", "session"]) => Ok(answer::json(&self.session())),
+        let segments: Vec<_> = uri.path().split('/').collect();
+        match (method, segments.as_slice()) {
+            (Method::GET, ["", "ui", "session"]) => Ok(answer::json(&self.session)),
             (Method::GET, ["", "ui", "terminal"]) => {
                 let query = uri.query().unwrap_or_default().to_owned();
                 self.sockets.accept(request, terminal::open(self.client.clone(), query).boxed())
             }
             (Method::POST, ["", "ui", "stacks", name]) => {
-                let edit = read_json(request, EDIT_BYTES_MAX).await?;
-                let deployed = deploy_edit(&self.client, name, edit).await;
-                Ok(answer::json(&deployed.map_err(Failure::of_write)?))
+                self.edit((*name).to_owned(), request).await
             }
             _ => Err(Failure::new(StatusCode::NOT_FOUND, "page not found")),
         }
     }
 
-    async fn log_in(&self, request: Request<Incoming>) -> Result<Answer, Failure> {
-        let Login { code } = read_json(request, LOGIN_BYTES_MAX).await?;
-        let token = self.access.log_in(&code)?;
-        // A script may have stopped reading after the first link.
-        drop(print(&format!("{}\n", self.access.link())));
-        Ok(answer::json(&LoggedIn { token }))
-    }
-
-    fn session(&self) -> Session<'_> {
-        let context = self.client.context.as_str();
-        let host = self.client.dialer.host.as_str();
-        let flag: &[&str] = match context {
-            context::DEFAULT if host.strip_prefix("unix://") == Some(SHOAL_SOCKET) => &[],
-            context::DEFAULT => &["--host", host],
-            _ => &["--context", context],
-        };
-        let program = program_name().to_string();
-        let words = std::iter::once(program.as_str()).chain(flag.iter().copied());
-        let command = shlex::try_join(words).unwrap_or_default();
-        Session { context, host, read_only: self.limit == Limit::ReadOnly, command }
+    /// The work has a thread of its own, because the calling one also carries streams.
+    async fn edit(&self, name: String, request: Request<Body>) -> Result<Answer, Failure> {
+        // Acquiring fails only if the semaphore is closed, and nothing closes it.
+        let turn = EDITS.acquire().await;
+        let edit = read_json(request, EDIT_BYTES_MAX).await?;
+        let (client, runtime) = (self.client.clone(), Handle::current());
+        let deploying = shoal_spawn::spawn_blocking(move || {
+            let _turn = turn;
+            runtime.block_on(deploy_edit(&client, &name, edit))
+        });
+        let deployed = deploying.await.map_err(protocol)?;
+        Ok(answer::json(&deployed.map_err(Failure::of_write)?))
     }
 }
 
@@ -140,12 +106,12 @@ fn is_of_machine(target: &str) -> bool {
 }
 
 /// Copies headers by name. So the page can't lift its limit, and a daemon can neither redirect it nor set a cookie.
-async fn forward(mut call: Call, request: Request<Incoming>) -> crate::error::Result<Answer> {
+async fn forward(mut call: Call, request: Request<Body>) -> crate::error::Result<Answer> {
     let (head, body) = request.into_parts();
     if let Some(kind) = head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()) {
         call = call.with_header(CONTENT_TYPE.as_str(), kind);
     }
-    let (head, body) = call.raw_body(boxed(body)).exchange().await?.into_parts();
+    let (head, body) = call.raw_body(body).exchange().await?.into_parts();
     let mut answer = Answer::new(boxed(body));
     *answer.status_mut() = head.status;
     for name in ["content-type", ERROR_CODE_HEADER] {
@@ -156,7 +122,7 @@ async fn forward(mut call: Call, request: Request<Incoming>) -> crate::error::Re
     Ok(answer)
 }
 
-fn boxed(body: Incoming) -> crate::connection::pool::Body {
+pub(super) fn boxed(body: Incoming) -> Body {
     body.map_err(io::Error::other).boxed_unsync()
 }
 
@@ -165,8 +131,8 @@ async fn stream(call: Call) -> Result<Source, Failure> {
     Ok(Source { output: call.followed().await?, input: None, exit_code })
 }
 
-async fn read_json<T: DeserializeOwned>(
-    request: Request<Incoming>,
+pub(super) async fn read_json<T: DeserializeOwned>(
+    request: Request<Body>,
     bytes_max: usize,
 ) -> Result<T, Failure> {
     let body = Limited::new(request.into_body(), bytes_max).collect();

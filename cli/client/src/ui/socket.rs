@@ -2,10 +2,11 @@
 
 use super::answer::{Answer, Failure};
 use crate::client::Chunks;
+use crate::connection::pool::Body;
 use crate::error::CliError;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Bytes;
 use hyper::header::{
     CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_PROTOCOL, UPGRADE,
 };
@@ -58,7 +59,7 @@ impl Sockets {
     /// Accepts before the daemon is asked, because a browser does not tell the page why a handshake has failed.
     pub(super) fn accept(
         &self,
-        request: Request<Incoming>,
+        request: Request<Body>,
         opening: Opening,
     ) -> Result<Answer, Failure> {
         let key = websocket::accept(request.headers()).and_then(|key| key.parse().ok());

@@ -10,7 +10,9 @@ use futures_util::future::join_all;
 use shoal_model::Timestamp;
 use shoal_model::access::port::{CheckAccessPort, PortCheck, PortManager, PortView};
 use shoal_model::certificate::is_private;
-use shoal_model::control::request::{CloseAccessPort, GetAccessPort, ListCertificates, OpenAccessPort};
+use shoal_model::control::request::{
+    CloseAccessPort, GetAccessPort, ListCertificates, OpenAccessPort,
+};
 use shoal_model::digest::Digest;
 use shoal_model::route::Host;
 use shoal_model::rpc::RpcError;
@@ -66,7 +68,8 @@ async fn report(api: &Api) -> ApiResult<wire::PortReport> {
     }
     let answers = join_all(asked).await;
     let listeners = view.managers.iter().zip(answers);
-    let listeners = listeners.map(|(manager, answer)| listener_out(manager, view.number, question, answer));
+    let listeners =
+        listeners.map(|(manager, answer)| listener_out(manager, view.number, question, answer));
     let listeners = listeners.collect();
     let warnings = Vec::from_iter(browser_warning(api, &view).await?);
     Ok(wire::PortReport { settings: settings_out(&view), listeners, warnings })
@@ -129,5 +132,11 @@ fn listener_out(
         }
     };
     let addresses = manager.addresses.iter().map(|ip| SocketAddr::new(*ip, number).to_string());
-    wire::PortListener { node: manager.name.clone(), addresses: addresses.collect(), state, error, firewall }
+    wire::PortListener {
+        node: manager.name.clone(),
+        addresses: addresses.collect(),
+        state,
+        error,
+        firewall,
+    }
 }

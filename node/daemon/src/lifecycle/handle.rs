@@ -237,6 +237,11 @@ impl Lifecycle {
         self.node.state.manager()
     }
 
+    /// Ends once the node's state has changed after this call, for example by a promotion.
+    pub(crate) fn state_changed(&self) -> BoxFuture<'static, ()> {
+        self.node.state.changed()
+    }
+
     pub(crate) fn state(&self) -> Arc<State> {
         self.node.state.get()
     }

@@ -2,7 +2,7 @@
 
 use super::{deploy, images, objects};
 use crate::args::stack::Resolve;
-use crate::client::{Client, protocol};
+use crate::client::Client;
 use crate::error::Result;
 use serde::Deserialize;
 use shoal_compose::Stack;
@@ -21,15 +21,11 @@ pub(crate) struct Edit {
     options: DeployOptions,
 }
 
-/// Commits the version, or only plans it.
+/// Commits the version, or only plans it. For a large file it blocks its thread for seconds.
 pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Result<Deployed> {
     objects::check_name(name)?;
     let Edit { file, follows, options } = edit;
-    let own_name = name.to_owned();
-    // A large file takes seconds, and this thread also carries the page's streams.
-    let converted =
-        shoal_spawn::spawn_blocking(move || shoal_compose::standalone(&file, &own_name));
-    let (mut stack, file) = converted.await.map_err(protocol)??;
+    let (mut stack, file) = shoal_compose::standalone(&file, name)?;
     deploy::check_prune(&stack, &options)?;
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;

@@ -28,7 +28,13 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn new(address: SocketAddr, certificate: Option<CredentialDigest>) -> Self {
-        Self { address, certificate, logged_in: CancellationToken::new(), login: watch::Sender::new(None), slot: Mutex::new(None) }
+        Self {
+            address,
+            certificate,
+            logged_in: CancellationToken::new(),
+            login: watch::Sender::new(None),
+            slot: Mutex::new(None),
+        }
     }
 
     /// Notes the login of a new request, and counts the connection for its identity.

@@ -42,7 +42,8 @@ pub struct PortSetup {
 /// The dashboard's server, which `shoal ui` runs too. It is one more client of the API, and has no rights of its own.
 ///
 /// For a request without a login it gets no [`Connect`], and then serves only the page's files.
-pub type ServePage = fn(Request<PageBody>, Option<Connect>) -> BoxFuture<'static, Response<PageBody>>;
+pub type ServePage =
+    fn(Request<PageBody>, Option<Connect>) -> BoxFuture<'static, Response<PageBody>>;
 
 pub type PageBody = UnsyncBoxBody<Bytes, io::Error>;
 

@@ -58,7 +58,11 @@ impl Tls {
             renew_at: own.renew_at,
             programs: config(&own, Clients::MayShowCertificates)?,
             browsers: config(&own, Clients::AreNotAsked)?,
-            named: setup.named.as_ref().map(|named| config(named, Clients::AreNotAsked)).transpose()?,
+            named: setup
+                .named
+                .as_ref()
+                .map(|named| config(named, Clients::AreNotAsked))
+                .transpose()?,
             setup,
         })
     }
@@ -101,8 +105,8 @@ fn config(issued: &Issued, clients: Clients) -> Result<Arc<ServerConfig>, rustls
     )]
     let provider = rustls::crypto::ring::default_provider();
     let verifier = AnyOwnedKey(provider.signature_verification_algorithms);
-    let builder =
-        ServerConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions()?;
+    let builder = ServerConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()?;
     let builder = match clients {
         Clients::MayShowCertificates => builder.with_client_cert_verifier(Arc::new(verifier)),
         Clients::AreNotAsked => builder.with_no_client_auth(),

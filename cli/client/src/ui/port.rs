@@ -1,0 +1,44 @@
+//! The dashboard's server inside of a manager's daemon, for the access port.
+//!
+//! The port checks origins and logins. Nothing here may read a file or a variable of the machine, or print.
+
+use super::answer::{self, Answer, Failure};
+use super::files::{self, PageFiles};
+use super::routes::{Routes, Session};
+use crate::client::Client;
+use crate::connection::dial::{Connect, Dialer};
+use crate::connection::pool::Body;
+use futures_util::future::BoxFuture;
+use hyper::{Request, StatusCode};
+use shoal_wire::v1::limit::Limit;
+
+/// Answers one request of a browser. `connect` leads to the API with that browser's login, if it has one.
+pub fn serve_page(
+    files: PageFiles,
+    request: Request<Body>,
+    connect: Option<Connect>,
+) -> BoxFuture<'static, Answer> {
+    Box::pin(async move {
+        answer::secured(route(files, request, connect).await.unwrap_or_else(Failure::into_answer))
+    })
+}
+
+async fn route(
+    files: PageFiles,
+    request: Request<Body>,
+    connect: Option<Connect>,
+) -> Result<Answer, Failure> {
+    if let Some(file) = files::find(files, &request) {
+        return Ok(file);
+    }
+    if files.is_empty() {
+        let message = "this manager was built without the dashboard";
+        return Err(Failure::new(StatusCode::NOT_FOUND, message));
+    }
+    let connect = connect.ok_or_else(|| Failure::needs_login("you are not logged in"))?;
+    let client = Client::in_daemon(Dialer::in_daemon(connect)).limited(Limit::NoSecrets);
+    // The page knows best at which address it is.
+    let (context, host) = (String::new(), String::new());
+    let session = Session { context, host, read_only: false, command: "shoal".to_owned() };
+    Routes::new(client, session).answer(request).await
+}
