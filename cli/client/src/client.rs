@@ -21,7 +21,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
 use shoal_model::level;
-pub(crate) use shoal_wire::docker::system::AuthConfig;
+pub(crate) use shoal_model::reach::Purpose;
+use shoal_wire::docker::system::AuthConfig;
 use shoal_wire::docker::system::Version;
 use shoal_wire::docker::value::{ErrorResponse, Updated};
 use shoal_wire::v1::limit::Limit;
@@ -47,7 +48,7 @@ pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 #[derive(Clone)]
 enum FarEnd {
     /// The execs and files of the task with this id.
-    Task(String),
+    Task(String, Purpose),
     /// The builds of the node with this id, perhaps only those for one stack.
     Builder(String, v1::image::BuildQuery),
 }
@@ -194,8 +195,8 @@ impl Client {
     }
 
     /// A client for the execs and files of a task, through this client's manager.
-    pub(crate) fn of_task(&self, id: &str) -> Self {
-        Self { far_end: Some(FarEnd::Task(id.to_owned())), ..self.clone() }
+    pub(crate) fn of_task(&self, id: &str, purpose: Purpose) -> Self {
+        Self { far_end: Some(FarEnd::Task(id.to_owned(), purpose)), ..self.clone() }
     }
 
     /// A client for the builds of the node with this id, through this client's manager.
@@ -205,7 +206,11 @@ impl Client {
 
     async fn tunnel_to(&self, far_end: &FarEnd) -> Result<TokioIo<Upgraded>> {
         match far_end {
-            FarEnd::Task(id) => self.tunnel(id, None).await,
+            FarEnd::Task(id, purpose) => {
+                let manager = Self { far_end: None, ..self.clone() };
+                let call = manager.v1(&v1::service::TUNNEL, &[id]).raw();
+                call.with_header(Purpose::HEADER, purpose.as_str()).upgrade().await
+            }
             FarEnd::Builder(id, query) => {
                 let manager = Self { far_end: None, ..self.clone() };
                 manager
@@ -218,10 +223,10 @@ impl Client {
         }
     }
 
-    /// Opens a tunnel to a port of a task, or else to its node's API.
-    pub(crate) async fn tunnel(&self, task: &str, port: Option<u16>) -> Result<TokioIo<Upgraded>> {
+    /// Opens a tunnel to a port of a task.
+    pub(crate) async fn tunnel(&self, task: &str, port: u16) -> Result<TokioIo<Upgraded>> {
         let manager = Self { far_end: None, ..self.clone() };
-        let query = v1::service::TunnelQuery { port: port.and_then(std::num::NonZeroU16::new) };
+        let query = v1::service::TunnelQuery { port: std::num::NonZeroU16::new(port) };
         manager.v1(&v1::service::TUNNEL, &[task]).query(&query).raw().upgrade().await
     }
 

@@ -109,6 +109,8 @@ pub(crate) struct Caller {
     pub(crate) access: Arc<Access>,
     /// What the caller has logged in with. Root and strangers have nothing.
     pub(crate) credential: Option<CredentialId>,
+    /// Who the caller is, as the provider of its login says.
+    pub(crate) subject: Option<Arc<str>>,
     /// Where a caller on the network is.
     pub(crate) address: Option<SocketAddr>,
     /// Set for a manager's tunnel.
@@ -135,7 +137,12 @@ impl Caller {
     pub(crate) fn logged_in(login: &Authenticated, address: Option<SocketAddr>) -> Self {
         let access = Arc::clone(&login.access);
         let caller = Self::with_access(login.access.name(), Permission::Write, access);
-        Self { credential: Some(login.credential), address, ..caller }
+        Self {
+            credential: Some(login.credential),
+            subject: login.subject.as_deref().map(Arc::from),
+            address,
+            ..caller
+        }
     }
 
     fn with_access(name: &str, permission: Permission, access: Arc<Access>) -> Self {
@@ -144,6 +151,7 @@ impl Caller {
             permission,
             access,
             credential: None,
+            subject: None,
             address: None,
             confinement: None,
             purpose: None,

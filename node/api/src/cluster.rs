@@ -64,6 +64,7 @@ pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
 pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
     require_manager(api)?;
     let request = request.into();
+    api.audit.asks(&request);
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
@@ -71,6 +72,7 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
     let mut frames: Vec<_> = answer.take(wanted).try_collect().await?;
+    api.audit.hears(&frames);
     if api.caller.is_reader() {
         let redacted: Option<_> = frames.into_iter().map(redact::frame).collect();
         let refusal = "permission denied: the read-only socket does not show this";

@@ -9,6 +9,7 @@
 //! * `edge` is where a request enters. It identifies the caller, checks the permission of the route, and redacts the
 //!   answers for a caller that may only read. See docs/reference/permissions.md.
 //! * `edge/port` is the access port, which authenticates each request. See docs/reference/access-port.md.
+//! * `audit` records each write and refusal as it passes the route table, and `audit_trail` lets a handler name its object.
 //! * `routes` has the handlers, and `convert` the pure conversions between Docker's JSON and our types.
 //! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
 //!   declared in `shoal_queries`.
@@ -36,6 +37,8 @@
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]
 
+mod audit;
+mod audit_trail;
 mod body;
 mod caller;
 mod cluster;
@@ -75,8 +78,8 @@ pub use error::ApiError;
 pub use handover::OpenStreams;
 pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{
-    ControlFrames, ControlOps, ImageOps, ImagePush, InitOptions, JoinOptions, LifecycleOps,
-    LocalNode, LocalState, StateRepository, StatusOps,
+    AuditOps, ControlFrames, ControlOps, ImageOps, ImagePush, InitOptions, JoinOptions,
+    LifecycleOps, LocalNode, LocalState, StateRepository, StatusOps,
 };
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;

@@ -1,10 +1,12 @@
-//! The API's four interfaces to the daemon. The daemon implements them all, and tests stand in for a cluster with their own.
+//! The API's interfaces to the daemon. The daemon implements them all, and tests stand in for a cluster with their own.
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use shoal_history::audit::AuditLog;
 use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::access::Access;
 use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
+use shoal_model::audit::AuditSettings;
 use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent, WatchRequest};
 use shoal_model::images::{Needs, SecondCopy};
@@ -13,9 +15,11 @@ use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeRole, ServiceId,
 };
+use shoal_model::{Network, NetworkId, Secret, SecretId};
 use shoal_transport::query::Nodes;
 use shoal_wire::v1::cluster::StateSummary;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The frames of an answer of the managers: one frame, or the pages of a list.
 pub type ControlFrames = BoxStream<'static, Result<ControlResponse, RpcError>>;
@@ -228,7 +232,7 @@ pub trait ImageOps: Send + Sync + 'static {
 #[async_trait]
 pub trait StatusOps: Send + Sync + 'static {
     /// The configuration in force.
-    fn settings(&self) -> std::sync::Arc<crate::settings::DaemonSettings>;
+    fn settings(&self) -> Arc<crate::settings::DaemonSettings>;
 
     /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It covers only the
     /// stacks that `access` sees.
@@ -241,4 +245,21 @@ pub trait StatusOps: Send + Sync + 'static {
 
     /// The daemon's numbers for monitoring, in the Prometheus text format.
     async fn metrics(&self) -> String;
+}
+
+/// This node's audit log, and what its manager's own copy of the store says. No method waits.
+pub trait AuditOps: Send + Sync + 'static {
+    fn log(&self) -> &AuditLog;
+
+    /// Whether requests are recorded now. `None` on a node that is no manager. Called on each request: it must be cheap.
+    fn is_recording(&self) -> Option<bool>;
+
+    /// `None` unless a manager runs.
+    fn settings(&self) -> Option<AuditSettings>;
+
+    /// A secret or config that a request names only by its id.
+    fn secret(&self, id: SecretId) -> Option<Arc<Secret>>;
+
+    /// A network that a request names only by its id.
+    fn network(&self, id: NetworkId) -> Option<Arc<Network>>;
 }

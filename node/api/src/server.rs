@@ -1,5 +1,6 @@
 //! The server: its listeners, its connections, and its orderly stop.
 
+use crate::audit_trail::Trail;
 use crate::caller::Caller;
 use crate::connections::{self, Connection, Connections, IDLE_MAX, connections_max};
 use crate::edge::listener::{Client, Listener};
@@ -9,7 +10,7 @@ use crate::edge::tunnel::TunnelClients;
 use crate::edge::turns::Turns;
 use crate::exchange::{self, Answer};
 use crate::handover::{OpenStreams, Parking};
-use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
+use crate::ops::{AuditOps, ControlOps, ImageOps, LifecycleOps, StatusOps};
 use crate::routes;
 use crate::state::Api;
 use futures_util::FutureExt as _;
@@ -98,6 +99,7 @@ impl ApiServer {
                 // Each connection replaces this with its own caller.
                 caller: Caller::stranger(None),
                 builder,
+                audit: Trail::default(),
                 buildkit: Arc::new(buildkit),
                 engine: options.engine.into(),
                 events: options.events,
@@ -116,6 +118,13 @@ impl ApiServer {
     /// The cache that this server's builds fill.
     pub fn build_cache(&self) -> BuildCache {
         BuildCache(Arc::clone(&self.api.builder))
+    }
+
+    /// Records requests in an audit log.
+    #[must_use]
+    pub fn with_audit(mut self, audit: Arc<dyn AuditOps>) -> Self {
+        self.api.audit = Trail::of(audit);
+        self
     }
 
     /// Also serves the managers that reach into this node's tasks.

@@ -1,5 +1,6 @@
 //! State shared by the server and all handlers.
 
+use crate::audit_trail::Trail;
 use crate::caller::Caller;
 use crate::edge::turns::Turns;
 use crate::error::ApiResult;
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Api {
     /// The client of the connection that this copy serves.
     pub(crate) caller: Caller,
+    /// The audit record of the request that this copy serves.
+    pub(crate) audit: Trail,
     pub(crate) engine: GuardedEngine,
     pub(crate) events: NodeEvents,
     pub(crate) builder: Arc<shoal_build::Builder>,

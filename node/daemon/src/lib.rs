@@ -32,6 +32,7 @@
 //!   only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
 
 mod access_port;
+mod audit;
 mod builder;
 mod clock;
 mod cluster_backup;

@@ -38,6 +38,11 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
+    pub(crate) fn audit(&self) -> crate::audit::Audit {
+        let log = self.this_node.responder.audit.clone();
+        crate::audit::Audit { log, lifecycle: self.lifecycle.clone() }
+    }
+
     pub(crate) fn backups(&self) -> ClusterBackups<'_> {
         ClusterBackups { lifecycle: &self.lifecycle, engine: &self.engine, spread: &self.spread }
     }

@@ -257,6 +257,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
             spread: Some(spread.clone()),
         },
         journal: events.journal().clone(),
+        audit: shoal_history::audit::AuditLog::open(data_root),
         usage: Recorder::new(data_root),
         requests: RequestRecorder::new(data_root),
         proxy: Arc::new(crate::linux::QueriedProxy::new(proxy.clone())),
@@ -364,6 +365,7 @@ async fn run(
     }
     engine.shutdown().await;
     daemon.events.journal().flush().await;
+    daemon.this_node.responder.audit.flush().await;
     Ok(())
 }
 
@@ -382,10 +384,11 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>, page: ServePage) -
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
     })
+    .with_audit(Arc::new(daemon.audit()))
     .with_port(PortOptions { ops, page, report })
 }
 
-/// Watches the disk, records the usage and the requests, and keeps the logs of removed tasks, until the result is dropped.
+/// Watches the disk, records the usage and the requests, keeps the logs of removed tasks, and sends the audit log, until the result is dropped.
 fn watch_resources(
     daemon: &Daemon,
     server: &ApiServer,
@@ -401,7 +404,8 @@ fn watch_resources(
     let pruning = shoal_spawn::spawn(logs.clone().run(daemon.disk.shortage()));
     daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
     let status = shoal_spawn::spawn(daemon.status.clone().run());
-    [disk, usage, requests, pruning, status].map(AbortOnDropHandle::new)
+    let audit = shoal_spawn::spawn(daemon.audit().run());
+    [disk, usage, requests, pruning, audit, status].map(AbortOnDropHandle::new)
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

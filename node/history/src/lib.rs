@@ -7,13 +7,14 @@
 //! # Modules
 //!
 //! * `events` joins the events of the engine and of the manager, and keeps them in a journal.
+//! * `audit` keeps a manager's audit log, which has a directory of its own. It shares the files of `lane` with `events`.
 //! * `logs` keeps the logs of removed tasks, and `usage` samples the machine and its containers.
 //! * `requests` keeps what the proxy has counted for each route and version. It shares the files of `day` with `usage`.
 //! * `grep` searches log lines, and `merge` joins streams that are each ordered by time.
 //!
 //! # What it never does
 //!
-//! This crate never calls another node. It does not sync events to disk, and sampling asks no shim.
+//! This crate never calls another node. It syncs only audit records to disk, and sampling asks no shim.
 //!
 //! # Invariants
 //!
@@ -26,9 +27,11 @@
 
 #![forbid(unsafe_code)]
 
+pub mod audit;
 mod day;
 pub mod events;
 pub mod grep;
+mod lane;
 pub mod logs;
 pub mod merge;
 pub mod requests;
@@ -45,5 +48,8 @@ mod tests {
     fn released_formats_are_kept() {
         let usage = message::<crate::usage::files::Frame>("Frame");
         check("usage", &[usage, message::<crate::requests::RequestFrame>("RequestFrame")]);
+        let query = message::<crate::audit::Query>("Query");
+        let page = message::<crate::audit::Page>("Page");
+        check("audit", &[query, page, message::<crate::audit::LogState>("LogState")]);
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::disk::LARGEST_MAX;
 use crate::json::{self, ResourcesRequest};
-use shoal_history::{events, requests, usage};
+use shoal_history::{audit, events, requests, usage};
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::printable;
 use shoal_model::query::NodeQuery;
@@ -24,6 +24,9 @@ const REPORT_DEADLINE: Duration = Duration::from_secs(3);
 const DISK_DEADLINE: Duration = Duration::from_mins(15);
 /// The deadline for the beginning of a stream. A node behind a NAT is reached only after a dial of 3 s has failed.
 const STREAM_DEADLINE: Duration = Duration::from_secs(5);
+/// The deadline for a look at the audit log, which may wait for its writer and for other readers.
+const AUDIT_DEADLINE: Duration = Duration::from_secs(10);
+const AUDIT_JOURNALS_MAX: usize = 16;
 
 /// The length of a name or a message.
 pub(crate) const TEXT_LENGTH_MAX: usize = 1_024;
@@ -360,6 +363,64 @@ impl NodeQuery for ReadEvents {
     /// `None` is a frame to skip, such as one that only a newer version knows.
     fn check(&self, text: Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(events::Frame::parse(&text))
+    }
+}
+
+/// Asks for a page of a node's audit records.
+#[derive(Debug)]
+pub struct ReadAudit(pub audit::Query);
+
+impl NodeQuery for ReadAudit {
+    const METHOD: Method = Method::Audit;
+    type Request = audit::Query;
+    type Frame = audit::Page;
+    type Answer = audit::Page;
+
+    fn deadline(&self) -> Duration {
+        AUDIT_DEADLINE
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self::Request {
+        self.0.clone()
+    }
+
+    fn check(&self, page: Self::Frame) -> Result<Self::Answer, RpcError> {
+        let records = page.records.into_iter().take(audit::PAGE_RECORDS_MAX);
+        Ok(audit::Page { records: records.map(audit::Record::bounded).collect(), ..page })
+    }
+}
+
+/// Asks how full a node's audit journals are, and how far they were sent.
+#[derive(Debug)]
+pub struct ReadAuditState;
+
+impl NodeQuery for ReadAuditState {
+    const METHOD: Method = Method::AuditState;
+    type Request = ();
+    type Frame = audit::LogState;
+    type Answer = audit::LogState;
+
+    fn deadline(&self) -> Duration {
+        AUDIT_DEADLINE
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self::Request {}
+
+    fn check(&self, mut state: Self::Frame) -> Result<Self::Answer, RpcError> {
+        state.journals.truncate(AUDIT_JOURNALS_MAX);
+        let troubles = state.deliveries.values_mut().filter_map(|sent| sent.trouble.as_mut());
+        for text in troubles.map(|trouble| &mut trouble.message).chain(&mut state.problem) {
+            *text = printable(text, TEXT_LENGTH_MAX);
+        }
+        Ok(state)
     }
 }
 

@@ -3,12 +3,14 @@
 use crate::ingress::{self, OwnProxy};
 use crate::json::{self, ResourcesRequest};
 use crate::questions::{
-    CheckNetwork, FindMissingPaths, ListBackups, ReadRequestHistory, ReadUsage, TEXT_LENGTH_MAX,
+    CheckNetwork, FindMissingPaths, ListBackups, ReadAudit, ReadAuditState, ReadRequestHistory,
+    ReadUsage, TEXT_LENGTH_MAX,
 };
 use crate::storage::Storage;
 use crate::{access_port, disk, events, log_stream, prune, usage};
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
+use shoal_history::audit::AuditLog;
 use shoal_history::events::Journal;
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
@@ -39,6 +41,7 @@ static MEASURING: Mutex<()> = Mutex::const_new(());
 pub struct Responder {
     pub storage: Storage,
     pub journal: Journal,
+    pub audit: AuditLog,
     pub usage: Recorder,
     pub requests: RequestRecorder,
     pub proxy: Arc<dyn OwnProxy>,
@@ -102,6 +105,12 @@ impl OwnNode for Responder {
             }
             Method::ReadBackup => shoal_volumes::serve_file(stream),
             Method::Events => Box::pin(events::serve(&self.journal, stream)),
+            Method::Audit => Box::pin(answer::<ReadAudit>(stream, async move |query| {
+                self.audit.read(query).await
+            })),
+            Method::AuditState => {
+                Box::pin(answer::<ReadAuditState>(stream, async move |()| self.audit.state().await))
+            }
             Method::TaskLogs => Box::pin(log_stream::serve(engine, stream)),
             _ => Box::pin(refuse(stream)),
         }

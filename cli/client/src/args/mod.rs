@@ -9,6 +9,7 @@
 
 pub(crate) mod access;
 pub(crate) mod alert;
+pub(crate) mod audit;
 pub(crate) mod build;
 pub(crate) mod certificate;
 pub(crate) mod cluster;
@@ -89,6 +90,8 @@ pub(crate) enum Command {
     /// Send alerts when something goes wrong, and silence them
     #[command(subcommand)]
     Alert(alert::AlertCommand),
+    /// Show who has done what, and send that record elsewhere
+    Audit(audit::AuditArgs),
     /// Manage the port on which people and CI jobs log in
     #[command(subcommand)]
     Access(access::AccessCommand),

@@ -49,7 +49,7 @@ pub(crate) async fn cp_with(client: &Client, name: &str, args: &CpArgs) -> Resul
 }
 
 /// `CONTAINER:PATH`. A local path with a colon begins with `/` or `.`.
-fn in_container(word: &str) -> Option<(&str, &str)> {
+pub(crate) fn in_container(word: &str) -> Option<(&str, &str)> {
     word.split_once(':').filter(|_| !word.starts_with(['/', '.']))
 }
 

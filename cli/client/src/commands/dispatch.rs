@@ -12,8 +12,8 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::scope::Scope;
 use crate::commands::{
-    access, alert, certificate, container, context, copy, image, ingress, inspect, logs, net,
-    network, node, registry, remote, route, run, secret, service, stack, stats, status, swarm,
+    access, alert, audit, certificate, container, context, copy, image, ingress, inspect, logs,
+    net, network, node, registry, remote, route, run, secret, service, stack, stats, status, swarm,
     system, until_interrupted, volume,
 };
 use crate::connection::config;
@@ -56,6 +56,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Stack(command) => stack::dispatch(client, command).await,
         Command::Access(command) => access::dispatch(client, command).await,
         Command::Alert(command) => alert::dispatch(client, command).await,
+        Command::Audit(args) => audit::dispatch(client, args).await,
         Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,

@@ -2,6 +2,7 @@
 
 mod access;
 mod alert;
+mod audit;
 pub(crate) mod authority;
 mod backup;
 mod bookmark;

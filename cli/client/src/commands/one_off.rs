@@ -8,6 +8,7 @@ use crate::interrupt::until_interrupted;
 use crate::spec::parse;
 use crate::terminal;
 use crate::wait::{Changes, Look, retry, wait_until};
+use shoal_model::reach::Purpose;
 use shoal_wire::v1::one_off::{CREATE_ONE_OFF, GET_ONE_OFF, OneOffSpec, REMOVE_ONE_OFF};
 use std::io::{IsTerminal as _, stderr, stdin, stdout};
 use std::time::Duration;
@@ -31,7 +32,13 @@ async fn run_task(client: &Client, args: &OneOffArgs) -> Result<()> {
     let id = client.v1(&CREATE_ONE_OFF, &[&args.service]).body(&spec).send().await?.id;
     let outcome = match until_interrupted(container(client, &id, &args.service)).await {
         Ok(container) => {
-            start_attached(&client.of_task(&id), &container, spec.open_stdin, spec.tty).await
+            start_attached(
+                &client.of_task(&id, Purpose::Attach),
+                &container,
+                spec.open_stdin,
+                spec.tty,
+            )
+            .await
         }
         Err(error) => Err(error),
     };

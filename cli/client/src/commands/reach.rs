@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::commands::{copy, print, run};
 use crate::error::{CliError, Result};
 use futures_util::future::join_all;
+use shoal_model::reach::Purpose;
 use shoal_wire::v1::service::CHOOSE_TASK;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,25 +16,27 @@ use tokio::net::{TcpListener, TcpStream};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
-    let (inside, container) = enter(client, &args.container).await?;
+    let (inside, container) = enter(client, &args.container, Purpose::Exec).await?;
     run::exec(&inside, ExecArgs { container, ..args }).await
 }
 
 pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
-    let (inside, container) = enter(client, copy::remote(&args)?.0).await?;
+    let is_out = copy::in_container(&args.source).is_some();
+    let purpose = if is_out { Purpose::CopyOut } else { Purpose::CopyIn };
+    let (inside, container) = enter(client, copy::remote(&args)?.0, purpose).await?;
     copy::cp_with(&inside, &container, &args).await
 }
 
 /// Chooses the task once. Returns a client of its node, and its container.
-async fn enter(client: &Client, name: &str) -> Result<(Client, String)> {
+async fn enter(client: &Client, name: &str, purpose: Purpose) -> Result<(Client, String)> {
     let task = client.v1(&CHOOSE_TASK, &[name]).send().await?;
-    Ok((client.of_task(&task.id), task.container_id))
+    Ok((client.of_task(&task.id, purpose), task.container_id))
 }
 
 pub(crate) async fn port_forward(client: &Client, args: PortForwardArgs) -> Result<()> {
     let pairs = args.ports.iter().map(|text| ports(text)).collect::<Result<Vec<_>>>()?;
     // A wrong name is an error now, and not with the first connection.
-    enter(client, &args.task).await?;
+    client.v1(&CHOOSE_TASK, &[&args.task]).send().await?;
     let mut listeners = Vec::new();
     let mut told = String::new();
     for (local, port) in pairs {
@@ -79,7 +82,7 @@ async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream)
     let relayed = async {
         let failed = || CliError::io(format!("forward a connection to {task}:{port}"));
         stream.set_nodelay(true).map_err(failed())?;
-        let carrier = client.tunnel(&task, Some(port)).await?;
+        let carrier = client.tunnel(&task, port).await?;
         shoal_transport::tunnel::relay(&mut stream, Box::new(carrier)).await.map_err(failed())
     };
     if let Err(error) = relayed.await {

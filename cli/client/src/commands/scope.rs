@@ -39,6 +39,7 @@ impl Scope {
             | Command::Config(_)
             | Command::Access(_)
             | Command::Alert(_)
+            | Command::Audit(_)
             | Command::Net(_)
             | Command::Login(_)
             | Command::Status { .. } => Self::Cluster,

@@ -6,6 +6,7 @@ use crate::client::Client;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use serde::Deserialize;
+use shoal_model::reach::Purpose;
 use shoal_wire::docker::container::IdResponse;
 use shoal_wire::docker::exec::{ExecCreate, ExecInspect, ExecStart};
 use shoal_wire::v1::service::CHOOSE_TASK;
@@ -53,7 +54,7 @@ pub(super) async fn open(client: Client, query: String) -> Result<Source, Failur
     let (client, container) = match (query.task, query.container) {
         (Some(name), None) => {
             let task = client.v1(&CHOOSE_TASK, &[&name]).send().await?;
-            (client.of_task(&task.id), task.container_id)
+            (client.of_task(&task.id, Purpose::Exec), task.container_id)
         }
         (None, Some(container)) => (client.of_machine(), container),
         _ => return Err(Failure::invalid("invalid query: expected either `task` or `container`")),

@@ -253,10 +253,11 @@ async fn pass_on(
 }
 
 async fn relay(tls: TlsStream<TcpStream>, clients: mpsc::Sender<Client>) -> io::Result<()> {
-    let (_, session) = tls.get_ref();
+    let (connection, session) = tls.get_ref();
     let certificate = session.peer_certificates().and_then(|chain| chain.first());
     let name = certificate.and_then(|der| shoal_transport::common_name(der));
     let caller = Caller::new(name.as_deref().unwrap_or("unnamed certificate"), Permission::Write);
+    let caller = Caller { address: connection.peer_addr().ok(), ..caller };
     let (ours, theirs) = UnixStream::pair()?;
     clients.send((theirs, caller)).await.map_err(io::Error::other)?;
     tls_relay::relay(tls, ours, std::future::ready(())).await

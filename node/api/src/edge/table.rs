@@ -2,7 +2,8 @@
 //!
 //! A handler can be reached only through a [`Route`], and every constructor of one takes its [`Needs`]: a permission, and who may use it.
 
-use crate::caller::Needs;
+use crate::audit::{self, Action};
+use crate::caller::{Needs, Permission};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::Router;
@@ -39,6 +40,12 @@ impl Route {
     /// Marks a route whose answer can hold a token, a key, or anything about a mounted secret. A caller with a limit is refused it.
     pub(crate) fn secret(self) -> Self {
         Self { is_secret: true, ..self }
+    }
+
+    /// The route as the audit log knows it.
+    pub(crate) fn action(&self) -> Action {
+        let may_write = self.needs.permission == Permission::Write;
+        Action::of(self.method.as_ref(), &self.path, may_write, self.is_secret)
     }
 }
 
@@ -101,7 +108,9 @@ impl Table {
     pub(crate) fn new(routes: Vec<Route>) -> Self {
         let mut router = Router::new();
         let mut grpc = None;
-        for Route { method, path, needs, is_secret, target, .. } in routes {
+        for route in routes {
+            let action = Arc::new(route.action());
+            let Route { method, path, needs, is_secret, target, .. } = route;
             let answer = match target {
                 Target::Http(answer) => answer,
                 Target::Grpc(serve) => {
@@ -109,8 +118,9 @@ impl Table {
                     continue;
                 }
             };
-            let checked =
-                move |request: Request| check(needs, is_secret, Arc::clone(&answer), request);
+            let checked = move |request: Request| {
+                check((needs, is_secret), Arc::clone(&action), Arc::clone(&answer), request)
+            };
             let methods = match method.and_then(|method| MethodFilter::try_from(method).ok()) {
                 Some(filter) => routing::on(filter, checked),
                 None => routing::any(checked),
@@ -151,25 +161,33 @@ impl Table {
         let is_allowed = api.caller.permission >= needs.permission
             && api.caller.require_audience(needs.audience).is_ok()
             && api.caller.confinement.is_none();
+        if !is_allowed {
+            audit::refused(&api, "connect to builder");
+        }
         is_allowed.then(|| serve(api, connection))
     }
 }
 
 async fn check(
-    needs: Needs,
-    is_secret: bool,
+    (needs, is_secret): (Needs, bool),
+    action: Arc<Action>,
     answer: Arc<Answer>,
     mut request: Request,
 ) -> ApiResult {
     let api = request.extensions_mut().remove::<Api>();
     let api = api.ok_or_else(|| ApiError::internal("the request has no caller"))?;
+    let refusal = admit(&api, needs, is_secret, &request).err();
+    audit::recorded(api, (&action, refusal), request, &*answer).await
+}
+
+fn admit(api: &Api, needs: Needs, is_secret: bool, request: &Request) -> ApiResult<()> {
     let what = format!("{} {}", request.method(), request.uri().path());
     api.caller.require_audience(needs.audience)?;
     api.caller.require(needs.permission, &what)?;
     if is_secret {
         api.caller.require_secrets(&what)?;
     }
-    Ok(answer(request, api).await)
+    Ok(())
 }
 
 async fn unknown(method: Method) -> Response {

@@ -23,6 +23,7 @@ use shoal_buildkit::proto::control::{
 use shoal_buildkit::proto::health::HealthCheckResponse;
 use shoal_buildkit::proto::health::health_check_response::ServingStatus;
 use shoal_buildkit::proto::timestamp;
+use shoal_wire::v1::audit::AuditOutcome;
 use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -71,9 +72,27 @@ fn serve_grpc(api: Api, connection: Box<dyn Connection>) -> BoxFuture<'static, (
     let stop = api.stopping.clone();
     Box::pin(grpc::serve(
         connection,
-        Arc::new(move |call| Box::pin(answer(api.clone(), call))),
+        Arc::new(move |call| Box::pin(recorded(api.clone(), call))),
         stop,
     ))
+}
+
+/// Of all calls, only a build and a prune leave anything behind.
+async fn recorded(api: Api, call: Call) -> grpc::Result<()> {
+    let words = match call.path.as_str() {
+        "/moby.buildkit.v1.Control/Solve" => "build image",
+        "/moby.buildkit.v1.Control/Prune" => "prune build cache",
+        _ => return answer(api, call).await,
+    };
+    let pending = crate::audit::begin_write(&api, words).await;
+    let result = answer(api, call).await;
+    let outcome = match &result {
+        Ok(()) => AuditOutcome::Ok,
+        Err(status) if status.code == code::CANCELLED => AuditOutcome::Unknown,
+        Err(_) => AuditOutcome::Failed,
+    };
+    pending.end(outcome, None);
+    result
 }
 
 async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {

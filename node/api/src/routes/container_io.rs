@@ -125,7 +125,10 @@ async fn exec_start(
     let streams = match api.engine()?.exec_start(&id, detach).await {
         Ok(_) if detach => return Ok(StatusCode::OK.into_response()),
         Ok(streams) => AttachStreams { tty: raw, ..streams },
-        Err(EngineError::Start { reason, .. }) if !detach => failure_streams(&reason, raw),
+        Err(EngineError::Start { reason, .. }) if !detach => {
+            api.audit.fail("command_not_executable");
+            failure_streams(&reason, raw)
+        }
         Err(err) => return Err(err.into()),
     };
     let engine = api.engine()?.clone();

@@ -60,7 +60,12 @@ async fn create(
     let mut warnings = at.warnings().take();
     warnings.extend(check_platform(&api, &config.image, params.platform()?)?);
     let name = params.get("name").map(|name| name.trim_start_matches('/').to_owned());
+    let is_nameless = name.is_none();
+    name.iter().for_each(|name| api.audit.object(name, None));
     let created = api.engine()?.create(name, config).await?;
+    if is_nameless {
+        api.audit.object(&created.id.to_string(), None);
+    }
     warnings.extend(created.warnings);
     let answer = ContainerCreated { id: created.id.to_string(), warnings };
     Ok((StatusCode::CREATED, Json(answer)).into_response())

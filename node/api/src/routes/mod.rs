@@ -5,6 +5,7 @@ mod access_port;
 mod alerts;
 mod allowances;
 mod archive;
+mod audit;
 mod binds;
 mod build;
 mod build_plans;
@@ -68,6 +69,7 @@ pub(crate) fn table() -> Vec<Route> {
         alerts::routes,
         allowances::routes,
         archive::routes,
+        audit::routes,
         build::routes,
         build_plans::routes,
         buildkit::routes,
@@ -119,6 +121,13 @@ mod tests {
     use super::*;
 
     const TABLE_HEAD: &str = "| route | permission | least role |\n|---|---|---|\n";
+
+    #[test]
+    fn every_route_has_plain_words_in_the_audit_log() {
+        let actions = table().into_iter().map(|route| route.action());
+        let nameless: Vec<_> = actions.filter(|action| !action.has_words()).collect();
+        assert!(nameless.is_empty(), "add them to `audit/actions.rs`: {nameless:#?}");
+    }
 
     /// `SHOAL_UPDATE_GOLDEN=1` writes both files anew.
     #[test]

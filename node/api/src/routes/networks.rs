@@ -233,6 +233,7 @@ fn not_found(name: &str) -> ApiError {
 }
 
 async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::NetworkCreate>) -> ApiResult {
+    api.audit.object(&body.name, None);
     let (id, warning) = match local_network::driver(&body.driver)? {
         Driver::Overlay => create_in_cluster(&api, network_in::network_spec(body, &at)?).await?,
         driver => match local_network::request(driver, body, &at)? {

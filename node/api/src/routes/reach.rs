@@ -16,16 +16,18 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use shoal_model::control::request::{GetNode, GetTask, MayEnter};
 use shoal_model::images::BUILDER_LABEL;
-use shoal_model::reach::{ReachRequest, Target};
+use shoal_model::reach::{Purpose, ReachRequest, Target};
 use shoal_model::rpc::RpcError;
 use shoal_model::{ContainerId, Node, NodeId, Task, TaskId, TaskState, level};
 use shoal_queries::questions::ReachTask;
 use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
+use shoal_wire::v1::audit::AuditKind;
 use shoal_wire::v1::build_plan::BUILDER_TUNNEL;
 use shoal_wire::v1::image::BuildQuery;
 use shoal_wire::v1::service::{CHOOSE_TASK, ChosenTask, TUNNEL, TunnelQuery};
 use std::cmp::Reverse;
+use std::num::NonZeroU16;
 use std::pin::pin;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
@@ -55,8 +57,12 @@ async fn tunnel(
 ) -> ApiResult {
     let upgrade = upgrade_of(&mut request)?;
     let TunnelQuery { port } = query(request.uri())?;
+    let purpose = purpose_of(&api, &request)?.filter(|_| port.is_none());
     let (task, container_id) = find(&api, &name).await?;
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
+    // A node of 0.1.0 can't hold a tunnel to its purpose.
+    let purpose = purpose.filter(|_| level::of_node(&node) >= level::V0_2);
+    note_tunnel(&api, &task, port, purpose);
     if !api.caller.is_admin() {
         ask(&api, MayEnter(task.id)).await?;
         require_confining(&node)?;
@@ -67,7 +73,7 @@ async fn tunnel(
         None => Target::UnprivilegedApi,
     };
     let question =
-        ReachTask(ReachRequest { task_id: task.id, target, author: api.author(), purpose: None });
+        ReachTask(ReachRequest { task_id: task.id, target, author: api.author(), purpose });
     let halves = open(&api, node.id, question).await.map_err(|err| {
         let place = format!("`{}` on node `{}`", task.name(), node.display_name());
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
@@ -84,6 +90,29 @@ fn require_confining(node: &Node) -> ApiResult<()> {
     let text =
         format!("node `{name}` is too old to let anybody but an admin into a task: upgrade it");
     Err(ApiError::new(StatusCode::FORBIDDEN, text))
+}
+
+/// Only root's client may be too old to name a purpose.
+fn purpose_of(api: &Api, request: &Request) -> ApiResult<Option<Purpose>> {
+    let Some(word) = request.headers().get(Purpose::HEADER) else {
+        return Ok(api.caller.credential.map(|_| Purpose::Exec));
+    };
+    let found = Purpose::ALL.into_iter().find(|purpose| word == purpose.as_str());
+    let expected = "expected `exec`, `attach`, `copy-in` or `copy-out`";
+    found.map(Some).ok_or_else(|| ApiError::field(Purpose::HEADER, expected))
+}
+
+fn note_tunnel(api: &Api, task: &Task, port: Option<NonZeroU16>, purpose: Option<Purpose>) {
+    let name = port.map_or_else(|| task.name(), |port| format!("{}:{port}", task.name()));
+    api.audit.object(&name, task.stack());
+    match purpose {
+        Some(Purpose::Exec) => api.audit.action(AuditKind::Terminal, "exec"),
+        Some(Purpose::Attach) => api.audit.action(AuditKind::Terminal, "attach"),
+        Some(Purpose::CopyIn) => api.audit.action(AuditKind::Copy, "copy in"),
+        Some(Purpose::CopyOut) => api.audit.action(AuditKind::Copy, "copy out"),
+        None if port.is_some() => api.audit.action(AuditKind::Tunnel, "forward port"),
+        None => {}
+    }
 }
 
 /// The connection becomes a tunnel to the builder of a node.

@@ -42,6 +42,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::VolumeCreat
     )?;
     let request = VolumeCreate { name, driver, options: driver_opts, labels };
     let volume = api.engine()?.volume_create(request).await?;
+    api.audit.object(&volume.name, None);
     Ok((StatusCode::CREATED, Json(local_out::volume(&volume))).into_response())
 }
 

@@ -1,9 +1,9 @@
 //! The thread that writes the journal, and the way to read and follow it.
 
-use super::lane::{self, Lane, SEGMENT_BYTES_MAX};
 use super::query::{Frame, Query};
 use super::quota::{DAY_BYTES_MAX, Quota};
 use super::record::Record;
+use crate::lane::{self, Lane, SEGMENT_BYTES_MAX};
 use crate::merge::by_time;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
@@ -28,6 +28,8 @@ const QUEUE_RECORDS_MAX: usize = 4_096;
 const FOLLOWER_RECORDS_MAX: usize = 256;
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How far the time of an event, by the leader's clock, may be ahead of the time at which it was written.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
 /// The answer to a [`Query`]. An error is its last item.
 pub type Frames = BoxStream<'static, Result<Frame, RpcError>>;
@@ -138,7 +140,7 @@ impl Journal {
         let read = move |(_, segment): (u64, PathBuf)| {
             let journal = self.clone();
             let query = Arc::clone(&query);
-            async move { journal.blocking(move || lane::read(&segment, &query)).await }
+            async move { journal.blocking(move || read_segment(&segment, &query)).await }
         };
         let each = |records: Vec<Record>| stream::iter(records).map(Ok::<_, RpcError>);
         let Some(tail) = tail else {
@@ -169,6 +171,25 @@ impl Journal {
             RpcError::new(ErrorCode::Internal, text)
         })
     }
+}
+
+/// The records of one file that `query` asks for. A file that was dropped meanwhile has none.
+fn read_segment(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
+    let written = segment.metadata().and_then(|file| file.modified()).map(Timestamp::from);
+    if written.is_ok_and(|written| Some(written.plus(CLOCK_SKEW_MAX)) < query.since) {
+        return Ok(Vec::new());
+    }
+    let bytes = lane::read(segment)?;
+    // The file's time says nothing about its serials, which are ahead of a clock that was set back.
+    if query.after.is_some() && lane::last_serial_in(&bytes) <= query.after {
+        return Ok(Vec::new());
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a stack.
+    let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
+    let lines = text.lines().filter(|line| line.contains(name));
+    let records = lines.filter_map(|line| serde_json::from_str(line).ok());
+    Ok(records.filter(|record| query.matches(record)).collect())
 }
 
 struct Writer {

@@ -3,7 +3,6 @@
 //! It never holds a program's arguments, an environment or an error's text, because those may quote a password.
 
 mod journal;
-mod lane;
 mod node_events;
 mod query;
 mod quota;

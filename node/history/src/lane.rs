@@ -1,46 +1,62 @@
 //! A directory of numbered files with one record on each line, of which the oldest is dropped. All calls block.
 //!
-//! Nothing is synced, so that no container's disk waits for it. A line that is torn or damaged is skipped.
+//! A record is a JSON object whose first field is `serial`. Nothing is synced unless the writer asks for it, so that no
+//! container's disk waits. A line that is torn or damaged is skipped.
 
-use super::query::Query;
-use super::record::Record;
 use shoal_model::Timestamp;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// No file is larger.
-pub(super) const SEGMENT_BYTES_MAX: u64 = 512 << 10;
-/// How far the time of an event, by the leader's clock, may be ahead of the time at which it was written.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
+pub(crate) const SEGMENT_BYTES_MAX: u64 = 512 << 10;
+/// The beginning of a file that has the serial of its first record.
+const HEAD_BYTES: u64 = 64;
 
 /// The writing end.
-pub(super) struct Lane {
+pub(crate) struct Lane {
     directory: PathBuf,
     segments_max: usize,
     /// The newest file and its size. `None` at first, and after a failure.
     open: Option<(File, u64)>,
+    /// Whether a full file is synced.
+    is_durable: bool,
+    is_synced: bool,
 }
 
 impl Lane {
-    pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
-        Self { directory, segments_max: (bytes_max / SEGMENT_BYTES_MAX) as usize, open: None }
+    pub(crate) fn new(directory: PathBuf, bytes_max: u64) -> Self {
+        let segments_max = (bytes_max / SEGMENT_BYTES_MAX) as usize;
+        Self { directory, segments_max, open: None, is_durable: false, is_synced: true }
     }
 
-    pub(super) fn last_serial(&self) -> Option<Timestamp> {
+    /// Makes [`Self::sync`] hold for all files, and not only for the newest.
+    pub(crate) fn durable(self) -> Self {
+        Self { is_durable: true, ..self }
+    }
+
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        let was_synced = std::mem::replace(&mut self.is_synced, true);
+        self.open.as_ref().filter(|_| !was_synced).map_or(Ok(()), |(file, _)| file.sync_data())
+    }
+
+    pub(crate) fn last_serial(&self) -> Option<Timestamp> {
         let (_, newest) = segments(&self.directory).ok()?.pop()?;
         last_serial_in(&fs::read(newest).ok()?)
     }
 
     /// `line` ends with its line feed.
-    pub(super) fn append(&mut self, line: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
         let needed = line.len() as u64;
         let (mut file, bytes) = match self.open.take() {
             Some((file, bytes)) if bytes + needed < SEGMENT_BYTES_MAX => (file, bytes),
-            _ => self.open_with_room(needed)?,
+            full => {
+                full.filter(|_| self.is_durable).map_or(Ok(()), |(file, _)| file.sync_data())?;
+                self.open_with_room(needed)?
+            }
         };
+        self.is_synced = false;
         file.write_all(line)?;
         self.open = Some((file, bytes + needed));
         Ok(())
@@ -67,7 +83,7 @@ impl Lane {
 }
 
 /// The files of a lane with their numbers, oldest first.
-pub(super) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let entries = match fs::read_dir(directory) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -78,32 +94,32 @@ pub(super) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(segments)
 }
 
-/// The highest serial in the text of a file.
-fn last_serial_in(text: &[u8]) -> Option<Timestamp> {
-    let mut lines = text.rsplit(|byte| *byte == b'\n');
-    lines.find_map(|line| serde_json::from_slice(line).ok()).map(|record: Record| record.serial)
+/// The serial of the record on a line.
+pub(crate) fn serial_of(line: &[u8]) -> Option<Timestamp> {
+    let rest = line.strip_prefix(br#"{"serial":"#)?;
+    let digits = &rest[..rest.iter().position(|byte| *byte == b',')?];
+    str::from_utf8(digits).ok()?.parse().ok().map(Timestamp)
 }
 
-/// The records of one file that `query` asks for. A file that was dropped meanwhile has none.
-pub(super) fn read(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
+/// The lowest serial in a file, unless its beginning is damaged.
+pub(crate) fn first_serial(segment: &Path) -> Option<Timestamp> {
+    let mut head = Vec::new();
+    File::open(segment).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
+    serial_of(head.trim_ascii_start())
+}
+
+/// The highest serial in the text of a file.
+pub(crate) fn last_serial_in(text: &[u8]) -> Option<Timestamp> {
+    text.rsplit(|byte| *byte == b'\n').find_map(serial_of)
+}
+
+/// The text of a file. One that was dropped meanwhile has none.
+pub(crate) fn read(segment: &Path) -> io::Result<Vec<u8>> {
     let file = match File::open(segment) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         file => file?,
     };
-    let written = Timestamp::from(file.metadata()?.modified()?);
-    if Some(written.plus(CLOCK_SKEW_MAX)) < query.since {
-        return Ok(Vec::new());
-    }
     let mut bytes = Vec::new();
     file.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes)?;
-    // The file's time says nothing about its serials, which are ahead of a clock that was set back.
-    if query.after.is_some() && last_serial_in(&bytes) <= query.after {
-        return Ok(Vec::new());
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a stack.
-    let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
-    let lines = text.lines().filter(|line| line.contains(name));
-    let records = lines.filter_map(|line| serde_json::from_str(line).ok());
-    Ok(records.filter(|record| query.matches(record)).collect())
+    Ok(bytes)
 }

@@ -1,0 +1,197 @@
+//! Records requests in the audit log. See docs/reference/audit.md.
+//!
+//! The route table sends every request through [`recorded`], so no route can do without. `actions` says what each route
+//! is called and when it is recorded. Handlers add what only they know through `api.audit`.
+
+mod actions;
+
+pub(crate) use actions::Action;
+
+use crate::audit_trail::{Noun, Trail};
+use crate::caller::Caller;
+use crate::error::ApiError;
+use crate::state::Api;
+use actions::When;
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{FromRequestParts as _, RawPathParams, Request};
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt as _};
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use shoal_history::audit::Record;
+use shoal_model::RecordedStack;
+use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
+use shoal_wire::v1::{ErrorCode, word};
+use std::net::SocketAddr;
+use tokio_util::sync::CancellationToken;
+
+/// The key with which a line of Docker's progress reports a failure. Inside a text its quotes would be escaped.
+const PROGRESS_FAILURE: &[u8] = br#""errorDetail":"#;
+
+/// A request that has begun. If it is dropped before its end, its outcome is unknown.
+pub(crate) struct Pending(Option<Trail>);
+
+impl Pending {
+    pub(crate) fn end(mut self, outcome: AuditOutcome, reason: Option<String>) {
+        if let Some(trail) = self.0.take() {
+            trail.end(outcome, reason);
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if let Some(trail) = self.0.take() {
+            trail.end(AuditOutcome::Unknown, Some("interrupted".to_owned()));
+        }
+    }
+}
+
+/// Answers a request with `answer`, or with its `refusal`, and records it as `action` says.
+pub(crate) async fn recorded(
+    mut api: Api,
+    (action, refusal): (&Action, Option<ApiError>),
+    request: Request,
+    answer: &(dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync),
+) -> Result<Response, ApiError> {
+    if !is_recording(&api, action.when) {
+        return match refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(answer(request, api).await),
+        };
+    }
+    let (mut head, body) = request.into_parts();
+    let segments = RawPathParams::from_request_parts(&mut head, &()).await.ok();
+    let name = segments.as_ref().and_then(|segments| Some(segments.iter().next()?.1));
+    api.audit = api.audit.for_request(&api.caller, action.noun, action.record(&head.method, name));
+    let trail = api.audit.clone();
+    if let Some(refusal) = refusal {
+        trail.end(AuditOutcome::Refused, Some(word(&refusal.to_v1().code)));
+        return Err(refusal);
+    }
+    let mut pending = None;
+    if matches!(action.when, When::Recording | When::Always) && !api.caller.is_stranger() {
+        name_container(&api, action.noun, name.unwrap_or_default()).await;
+        trail.begin().await;
+        pending = Some(Pending(Some(trail.clone())));
+    }
+    let stopping = api.stopping.clone();
+    let response = answer(Request::from_parts(head, body), api).await;
+    let (outcome, reason) = outcome_of(&response);
+    let is_login = action.when == When::Login;
+    let is_session = matches!(action.kind, AuditKind::Terminal | AuditKind::Tunnel);
+    let is_streamed = response.body().size_hint().exact().is_none() && !is_session;
+    match pending {
+        Some(pending) if outcome == AuditOutcome::Ok && is_streamed => {
+            return Ok(until_its_end(response, pending, stopping));
+        }
+        Some(pending) => pending.end(outcome, reason),
+        None if is_login && response.status().is_client_error() => {
+            trail.end(AuditOutcome::Refused, reason);
+        }
+        None if outcome == AuditOutcome::Refused || trail.has_logged_in() => {
+            trail.end(outcome, reason);
+        }
+        None if is_login && outcome != AuditOutcome::Ok => trail.end(outcome, reason),
+        None => {}
+    }
+    Ok(response)
+}
+
+/// Begins a write that is no request of HTTP, such as a call of gRPC.
+pub(crate) async fn begin_write(api: &Api, words: &'static str) -> Pending {
+    let trail = trail_of(api, &api.caller, AuditKind::Write, words);
+    trail.begin().await;
+    Pending(Some(trail))
+}
+
+/// Records a refusal of the caller that no route has seen.
+pub(crate) fn refused(api: &Api, words: &'static str) {
+    let reason = word(&ErrorCode::PermissionDenied);
+    trail_of(api, &api.caller, AuditKind::Write, words).end(AuditOutcome::Refused, Some(reason));
+}
+
+/// Records that somebody was turned away at the port for people, before any route.
+pub(crate) fn stranger_refused(api: &Api, address: Option<SocketAddr>, reason: &'static str) {
+    let trail = trail_of(api, &Caller::stranger(address), AuditKind::Login, "authenticate");
+    trail.end(AuditOutcome::Refused, Some(reason.to_owned()));
+}
+
+fn trail_of(api: &Api, caller: &Caller, kind: AuditKind, words: &str) -> Trail {
+    if !is_recording(api, When::Recording) {
+        return Trail::default();
+    }
+    let record = Record { kind, action: words.to_owned(), ..Record::default() };
+    api.audit.for_request(caller, Noun::Other, record)
+}
+
+/// A request that comes through a tunnel was recorded by the manager at the other end.
+fn is_recording(api: &Api, when: When) -> bool {
+    let ops = api.audit.ops.as_ref().filter(|_| api.caller.confinement.is_none());
+    ops.and_then(|ops| ops.is_recording()).is_some_and(|is_on| is_on || when == When::Always)
+}
+
+/// Clients mostly name containers by their ids, which say nothing once the container is gone.
+async fn name_container(api: &Api, noun: Noun, text: &str) {
+    let Ok(engine) = api.engine() else { return };
+    let container = match noun {
+        Noun::Container if !text.is_empty() => text.to_owned(),
+        Noun::Exec => match engine.exec_inspect(text).await {
+            Ok(exec) => exec.container_id.to_string(),
+            Err(_) => return,
+        },
+        _ => return,
+    };
+    if let Ok(info) = engine.inspect(&container).await {
+        api.audit.object(&info.name, RecordedStack::asked_by(&info.config.labels));
+    }
+}
+
+/// Of an error only the code is taken, because its text may quote the request.
+fn outcome_of(response: &Response) -> (AuditOutcome, Option<String>) {
+    let status = response.status();
+    let error = response.extensions().get::<ApiError>();
+    let code = error.map_or_else(|| ErrorCode::of_status(status.as_u16()), |err| err.to_v1().code);
+    let outcome = match status {
+        _ if status.as_u16() < 400 => return (AuditOutcome::Ok, None),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => AuditOutcome::Refused,
+        _ if code == ErrorCode::OutcomeUnknown => AuditOutcome::Unknown,
+        _ => AuditOutcome::Failed,
+    };
+    (outcome, Some(word(&code)))
+}
+
+/// The status of a streamed answer is sent before its work is done, so the outcome is that of its body.
+fn until_its_end(response: Response, pending: Pending, stopping: CancellationToken) -> Response {
+    let media_type = response.headers().get(CONTENT_TYPE);
+    let is_progress = media_type.is_some_and(|media_type| media_type == crate::stream::JSON);
+    response.map(|body| {
+        let start = (body.into_data_stream(), Some(pending), stopping);
+        Body::from_stream(stream::unfold(
+            start,
+            move |(mut chunks, mut pending, stopping)| async move {
+                let chunk = chunks.next().await;
+                let ending = match &chunk {
+                    Some(Ok(bytes)) => {
+                        let mut places = bytes.windows(PROGRESS_FAILURE.len());
+                        let has_failed =
+                            is_progress && places.any(|place| place == PROGRESS_FAILURE);
+                        has_failed.then_some((AuditOutcome::Failed, "failed midway"))
+                    }
+                    Some(Err(_)) => Some((AuditOutcome::Failed, "failed midway")),
+                    None if stopping.is_cancelled() => {
+                        Some((AuditOutcome::Unknown, "daemon ended"))
+                    }
+                    None => Some((AuditOutcome::Ok, "")),
+                };
+                if let Some((outcome, reason)) = ending
+                    && let Some(pending) = pending.take()
+                {
+                    pending.end(outcome, Some(reason.to_owned()));
+                }
+                Some((chunk?, (chunks, pending, stopping)))
+            },
+        ))
+    })
+}

@@ -1,0 +1,232 @@
+//! The audit record of one request, while the request is worked on. Only names get into it, and never a payload.
+
+use crate::caller::Caller;
+use crate::ops::AuditOps;
+use crate::time::now;
+use parking_lot::Mutex;
+use shoal_history::audit::{Record, RequestId};
+use shoal_model::audit::AuditChange;
+use shoal_model::control::request::Steering;
+use shoal_model::control::{ControlRequest, ControlResponse};
+use shoal_model::{CredentialId, RecordedStack};
+use shoal_wire::v1::audit::{AuditKind, AuditOutcome, AuditVia};
+use std::sync::Arc;
+
+/// What a route is about, which says which of the managers' answers names its object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Noun {
+    Service,
+    Task,
+    Node,
+    Network,
+    Volume,
+    Secret,
+    Stack,
+    Container,
+    Exec,
+    Other,
+}
+
+/// A handler's way to the record of its request. All methods do nothing while nothing is recorded.
+#[derive(Clone, Default)]
+pub(crate) struct Trail {
+    pub(crate) ops: Option<Arc<dyn AuditOps>>,
+    entry: Option<Arc<Entry>>,
+}
+
+struct Entry {
+    ops: Arc<dyn AuditOps>,
+    caller: Caller,
+    noun: Noun,
+    draft: Mutex<Draft>,
+}
+
+#[derive(Default)]
+struct Draft {
+    record: Record,
+    /// Set from the request's beginning to its end.
+    request: Option<RequestId>,
+    /// The object has its real name, and no longer the one in the path.
+    is_named: bool,
+    /// The request has failed, whatever its status says.
+    has_failed: bool,
+    has_logged_in: bool,
+}
+
+impl Trail {
+    pub(crate) const fn of(ops: Arc<dyn AuditOps>) -> Self {
+        Self { ops: Some(ops), entry: None }
+    }
+
+    /// The trail of a new request. `record` has what its route and path say.
+    pub(crate) fn for_request(&self, caller: &Caller, noun: Noun, record: Record) -> Self {
+        let draft = Mutex::new(Draft { record, ..Draft::default() });
+        let entry = |ops| Arc::new(Entry { ops, caller: caller.clone(), noun, draft });
+        Self { ops: self.ops.clone(), entry: self.ops.clone().map(entry) }
+    }
+
+    /// Notes the beginning, so that the request has a record even if the daemon dies over it.
+    pub(crate) async fn begin(&self) {
+        let Some(entry) = &self.entry else { return };
+        let record = entry.complete(&entry.draft.lock());
+        let request = entry.ops.log().begin(record).await;
+        entry.draft.lock().request = Some(request);
+    }
+
+    /// Writes the record. A reason that a handler has given goes before `reason`.
+    pub(crate) fn end(&self, outcome: AuditOutcome, reason: Option<String>) {
+        let Some(entry) = &self.entry else { return };
+        let mut draft = entry.draft.lock();
+        let mut record = entry.complete(&draft);
+        record.outcome = if draft.has_failed { AuditOutcome::Failed } else { outcome };
+        record.reason = record.reason.or(reason).filter(|_| record.outcome != AuditOutcome::Ok);
+        entry.ops.log().write(draft.request.take(), record);
+    }
+
+    /// Names the object of the request.
+    pub(crate) fn object(&self, name: &str, stack: Option<&str>) {
+        self.amend(|draft| {
+            draft.record.object = Some(name.to_owned());
+            draft.record.stack = stack.map(str::to_owned);
+            draft.is_named = true;
+        });
+    }
+
+    /// Says more exactly than the route what the request does.
+    pub(crate) fn action(&self, kind: AuditKind, words: &'static str) {
+        self.amend(|draft| (draft.record.kind, draft.record.action) = (kind, words.to_owned()));
+    }
+
+    /// Says why the request is about to be refused.
+    pub(crate) fn because(&self, reason: &'static str) {
+        self.amend(|draft| draft.record.reason = Some(reason.to_owned()));
+    }
+
+    /// Says that the request has failed, although its status is one of success.
+    pub(crate) fn fail(&self, reason: &'static str) {
+        self.because(reason);
+        self.amend(|draft| draft.has_failed = true);
+    }
+
+    /// Says who somebody is, by the word of a provider.
+    pub(crate) fn subject(&self, subject: &str) {
+        self.amend(|draft| draft.record.subject = Some(subject.to_owned()));
+    }
+
+    /// Says that the request has logged `name` in, with a new credential.
+    pub(crate) fn logged_in(&self, name: &str, credential: CredentialId, subject: Option<&str>) {
+        subject.into_iter().for_each(|subject| self.subject(subject));
+        self.amend(|draft| {
+            draft.record.user = Some(name.to_owned());
+            draft.record.credential = Some(credential.to_string());
+            draft.has_logged_in = true;
+        });
+    }
+
+    pub(crate) fn has_logged_in(&self) -> bool {
+        self.entry.as_ref().is_some_and(|entry| entry.draft.lock().has_logged_in)
+    }
+
+    /// Takes the object or the action from a request to the managers.
+    pub(crate) fn asks(&self, request: &ControlRequest) {
+        use ControlRequest as Is;
+        let Some(entry) = &self.entry else { return };
+        let write = |words| self.action(AuditKind::Write, words);
+        let asked = RecordedStack::asked_by;
+        match request {
+            Is::CreateService(new) => self.object(&new.spec.name, asked(&new.spec.labels)),
+            Is::CreateNetwork(new) => self.object(&new.spec.name, asked(&new.spec.labels)),
+            Is::CreateSecret(new) => self.object(&new.spec.name, asked(&new.spec.labels)),
+            Is::RestoreNewVolume(new) => self.object(&new.name, None),
+            Is::AddReceiver(new) => self.object(&new.spec.name, None),
+            Is::CreateIdentity(new) => self.object(&new.name, None),
+            Is::ChangeAllowance(change) => {
+                let stacks = change.stacks.to_string();
+                self.object(&stacks, Some(&stacks));
+            }
+            Is::ChangeAudit(change) => {
+                if let AuditChange::AddReceiver(new) = &change.0 {
+                    self.object(&new.name, None);
+                }
+            }
+            Is::RemoveNetwork(removal) => {
+                let found = entry.ops.network(removal.0);
+                found.inspect(|network| self.object(&network.spec.name, network.stack()));
+            }
+            Is::DeployStack(deploy) if deploy.plan => self.action(AuditKind::Read, "plan stack"),
+            Is::RollBackStack(back) if back.plan => self.action(AuditKind::Read, "plan stack"),
+            Is::UpdateService(update) if update.rollback => write("roll back service"),
+            Is::SteerService(steer) => write(match steer.steering {
+                Steering::Pause => "pause rollout",
+                Steering::Resume => "resume rollout",
+                Steering::Abort => "abort rollout",
+                Steering::RollBackTo(_) => "roll back service",
+                Steering::Run { .. } => "run job",
+                Steering::Promote => "promote canary",
+            }),
+            _ => {}
+        }
+    }
+
+    /// Takes the object's real name from the first answer of the managers that has an object of the route's kind.
+    pub(crate) fn hears(&self, frames: &[ControlResponse]) {
+        use ControlResponse as Frame;
+        let entry = self.entry.as_ref().filter(|entry| !entry.draft.lock().is_named);
+        let (Some(entry), Some(frame)) = (entry, frames.first()) else { return };
+        match (entry.noun, frame) {
+            (Noun::Service, Frame::Service(view)) => {
+                self.object(&view.service.spec.name, view.service.stack());
+            }
+            (Noun::Task, Frame::Task(task)) => self.object(&task.name(), task.stack()),
+            (Noun::Node, Frame::Node(view)) => self.object(&view.node.display_name(), None),
+            (Noun::Network, Frame::Network(view)) => {
+                self.object(&view.network.spec.name, view.network.stack());
+            }
+            (Noun::Volume, Frame::Volume(volume)) => self.object(&volume.name, volume.stack()),
+            (Noun::Secret, Frame::SecretFound(id)) => {
+                entry.ops.secret(*id).inspect(|found| self.object(&found.spec.name, found.stack()));
+            }
+            _ => {}
+        }
+    }
+
+    fn amend(&self, change: impl FnOnce(&mut Draft)) {
+        let Some(entry) = &self.entry else { return };
+        let mut draft = entry.draft.lock();
+        change(&mut draft);
+        if let Some(request) = draft.request {
+            entry.ops.log().amend(request, entry.complete(&draft));
+        }
+    }
+}
+
+impl Entry {
+    /// The draft with the time and the caller.
+    fn complete(&self, draft: &Draft) -> Record {
+        let caller = &self.caller;
+        let via = match (caller.credential, caller.address) {
+            (None, None) if caller.is_admin() => AuditVia::Socket,
+            (None, Some(_)) if caller.is_admin() => AuditVia::Tcp,
+            _ => AuditVia::Port,
+        };
+        let address = caller.address.map(|address| address.ip().to_canonical());
+        let record = Record { time: now(), via: Some(via), address, ..draft.record.clone() };
+        if draft.has_logged_in || caller.is_stranger() {
+            return record;
+        }
+        let access = &caller.access;
+        let role = access.role_in(record.stack.as_deref()).or_else(|| access.highest_role());
+        let name: &str = if via == AuditVia::Port { access.name() } else { &caller.name };
+        Record {
+            user: Some(name.to_owned()),
+            subject: caller.subject.as_deref().map(str::to_owned),
+            credential: caller.credential.map(|id| id.to_string()),
+            role: if caller.is_reader() && via == AuditVia::Socket {
+                Some("reader".to_owned())
+            } else {
+                role.map(|role| role.to_string())
+            },
+            ..record
+        }
+    }
+}

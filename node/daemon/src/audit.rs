@@ -1,0 +1,288 @@
+//! This manager's audit log as the API sees it, and the sending of its records. See docs/reference/audit.md.
+//!
+//! Each manager sends its own records, and needs no quorum for that. How far a receiver has come is in a file beside the
+//! journals, which is written after the receiver has taken a batch. So a record may come twice, and is never skipped.
+
+use crate::lifecycle::Lifecycle;
+use shoal_api::{AuditOps, LocalState};
+use shoal_atomic_file::Durability;
+use shoal_backoff::Backoff;
+use shoal_engine::{SyslogMessage, SyslogServer};
+use shoal_history::audit::{AuditLog, Delivery, Query, Record};
+use shoal_manager::store::State;
+use shoal_manager::{SendError, post_signed};
+use shoal_model::alert::Trouble;
+use shoal_model::audit::{AuditReceiver, AuditSettings, AuditTrouble, Destination};
+use shoal_model::control::request::ReportAudit;
+use shoal_model::error::chain;
+use shoal_model::id::ReceiverId;
+use shoal_model::rpc::RpcError;
+use shoal_model::{Network, NetworkId, NodeRole, Secret, SecretId, Timestamp, level};
+use shoal_spawn::AbortOnDropHandle;
+use shoal_wire::v1::audit::AuditOutcome;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often the settings are looked at, which reads only memory. Records that come meanwhile share a batch.
+const PERIOD: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+const SYSLOG_TIMEOUT: Duration = Duration::from_secs(15);
+/// A receiver that was removed still gets records for this long, so that it learns who has removed it.
+const FAREWELL: Duration = Duration::from_secs(5);
+/// The cluster is told of a receiver that has failed for this long.
+const FAILURE_GRACE: Duration = Duration::from_secs(10);
+/// The facility `authpriv`, which servers keep from ordinary users, with the severities `info` and `warning`.
+const SYSLOG_PRIORITIES: [usize; 2] = [10 * 8 + 6, 10 * 8 + 4];
+
+/// The audit log of this daemon.
+#[derive(Clone)]
+pub(crate) struct Audit {
+    pub(crate) log: AuditLog,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+impl AuditOps for Audit {
+    fn log(&self) -> &AuditLog {
+        &self.log
+    }
+
+    fn is_recording(&self) -> Option<bool> {
+        let view = self.view();
+        let Some((state, cluster)) =
+            view.as_ref().and_then(|state| Some((state, state.cluster()?)))
+        else {
+            // A manager that is locked or still starts can't read its settings.
+            let local = self.log.exists().then(|| self.lifecycle.local())?;
+            let is_manager = local.role == NodeRole::Manager && local.state != LocalState::Inactive;
+            return (is_manager || local.state == LocalState::Locked).then_some(true);
+        };
+        Some(cluster.audit.recording.unwrap_or_else(|| {
+            let has_users = state.open_port().is_some() || state.identities().next().is_some();
+            has_users || !cluster.audit.receivers.is_empty()
+        }))
+    }
+
+    fn settings(&self) -> Option<AuditSettings> {
+        Some(self.view()?.cluster()?.audit.clone())
+    }
+
+    fn secret(&self, id: SecretId) -> Option<Arc<Secret>> {
+        self.view()?.secret(id).cloned()
+    }
+
+    fn network(&self, id: NetworkId) -> Option<Arc<Network>> {
+        self.view()?.network(id).cloned()
+    }
+}
+
+impl Audit {
+    fn view(&self) -> Option<Arc<State>> {
+        Some(self.lifecycle.manager()?.store().view())
+    }
+
+    /// Sends the records, and tells the cluster of trouble, until it is dropped.
+    pub(crate) async fn run(self) {
+        tokio::join!(self.send_all(), self.report());
+    }
+
+    /// Keeps a sender for each receiver. A manager that is demoted keeps those that it has, to send its last records.
+    async fn send_all(&self) {
+        let mut senders = BTreeMap::new();
+        loop {
+            sleep(PERIOD).await;
+            let Ok((manager, node_id)) = self.lifecycle.state().require_manager() else { continue };
+            let state = manager.store().view();
+            let (Some(cluster), Some(node)) = (state.cluster(), state.node(node_id)) else {
+                continue;
+            };
+            let now = Instant::now();
+            for receiver in &cluster.audit.receivers {
+                let (_, wanted_at) = senders.entry(receiver.id).or_insert_with(|| {
+                    let sender = Sender {
+                        log: self.log.clone(),
+                        receiver: receiver.clone(),
+                        node_id: node_id.to_string(),
+                        node_name: node.display_name(),
+                    };
+                    (AbortOnDropHandle::new(shoal_spawn::spawn(sender.run())), now)
+                });
+                *wanted_at = now;
+            }
+            senders.retain(|id, (_, wanted_at)| {
+                let stays = now - *wanted_at < FAREWELL;
+                if !stays {
+                    self.log.deliveries().lock().remove(id);
+                    let cursor = cursor_path(&self.log, *id);
+                    // A receiver that has taken nothing has no file.
+                    drop(shoal_spawn::spawn_blocking(move || fs::remove_file(cursor)));
+                }
+                stays
+            });
+        }
+    }
+
+    /// Keeps this node's entry in the store true. It writes only when that has changed.
+    async fn report(&self) {
+        let mut backoff = Backoff::new(PERIOD, RETRY_PAUSE_MAX);
+        loop {
+            sleep(backoff.next_pause()).await;
+            let Some((manager, node_id)) =
+                self.lifecycle.state().require_manager().ok().filter(|_| self.log.exists())
+            else {
+                backoff.reset();
+                continue;
+            };
+            let report = {
+                let state = manager.store().view();
+                let cluster = state.cluster().filter(|_| state.feature_level() >= level::V0_2);
+                cluster.and_then(|cluster| {
+                    let stored = cluster.audit.keepers.get(&node_id);
+                    let trouble = self.trouble(stored.and_then(Option::as_ref));
+                    (stored != Some(&trouble)).then_some(ReportAudit(trouble))
+                })
+            };
+            let Some(report) = report else {
+                backoff.reset();
+                continue;
+            };
+            if let Err(err) = manager.control().answer(node_id, report.into()).await {
+                tracing::debug!(%err, "failed to report on the audit log");
+            }
+        }
+    }
+
+    fn trouble(&self, stored: Option<&AuditTrouble>) -> Option<AuditTrouble> {
+        let now = Timestamp::from(SystemTime::now());
+        let is_failing = |delivery: &Delivery| {
+            delivery
+                .trouble
+                .as_ref()
+                .is_some_and(|trouble| now.since(trouble.since) >= FAILURE_GRACE)
+        };
+        let deliveries = self.log.deliveries().lock().clone();
+        let failing = deliveries.iter().filter(|(_, delivery)| is_failing(delivery));
+        let receivers: Vec<_> = failing.map(|(id, _)| *id).collect();
+        let is_disk_failing = self.log.is_failing();
+        let since = stored.map_or(now, |stored| stored.since);
+        (is_disk_failing || !receivers.is_empty()).then_some(AuditTrouble {
+            since,
+            is_disk_failing,
+            receivers,
+        })
+    }
+}
+
+/// Why a receiver has not got a batch. No variant has the path of a URL.
+#[derive(Debug, thiserror::Error)]
+enum DeliveryError {
+    #[error(transparent)]
+    Read(#[from] RpcError),
+    #[error(transparent)]
+    Http(#[from] SendError),
+    #[error("it can't be reached: {0}")]
+    Syslog(io::Error),
+}
+
+/// Sends this manager's records to one receiver.
+struct Sender {
+    log: AuditLog,
+    receiver: AuditReceiver,
+    node_id: String,
+    node_name: String,
+}
+
+impl Sender {
+    async fn run(self) {
+        let cursor = cursor_path(&self.log, self.receiver.id);
+        let path = cursor.clone();
+        // Without its file the receiver gets all that the journals have.
+        let text =
+            shoal_spawn::blocking(move || fs::read_to_string(path)).await.unwrap_or_default();
+        let mut delivery = Delivery { sent: Timestamp(text.parse().unwrap_or(0)), trouble: None };
+        let mut newest = self.log.newest();
+        let mut backoff = Backoff::new(PERIOD, RETRY_PAUSE_MAX);
+        loop {
+            self.log.deliveries().lock().insert(self.receiver.id, delivery.clone());
+            let sent = delivery.sent;
+            if delivery.trouble.is_some() {
+                sleep(backoff.next_pause()).await;
+            } else if *newest.borrow() <= sent {
+                if newest.wait_for(|newest| *newest > sent).await.is_err() {
+                    return;
+                }
+                sleep(PERIOD).await;
+            }
+            match self.send_batch(sent).await {
+                Ok(sent) => {
+                    delivery = Delivery { sent, trouble: None };
+                    backoff.reset();
+                    save_cursor(cursor.clone(), sent).await;
+                }
+                Err(err) => {
+                    let since = delivery.trouble.map(|trouble| trouble.since);
+                    if since.is_none() {
+                        tracing::warn!(%err, receiver = self.receiver.name, "failed to send audit records");
+                    }
+                    let since = since.unwrap_or_else(|| SystemTime::now().into());
+                    delivery.trouble = Some(Trouble { since, message: chain(&err) });
+                }
+            }
+        }
+    }
+
+    /// Sends the next page after `sent`, and returns the serial up to which the receiver then has all records.
+    async fn send_batch(&self, sent: Timestamp) -> Result<Timestamp, DeliveryError> {
+        let page = self.log.read(Query { after: Some(sent), ..Query::default() }).await?;
+        let until = page.next.unwrap_or(page.newest).max(sent);
+        if page.records.is_empty() {
+            return Ok(until);
+        }
+        match &self.receiver.destination {
+            Destination::Http { url, key } => {
+                let lines = page.records.into_iter().map(|record| self.json(record) + "\n");
+                let body = ("application/x-ndjson", lines.collect::<String>().into_bytes());
+                let id = format!("msg_{}_{}_{}", self.node_id, sent.0, until.0);
+                post_signed((&url.0, &key.0), id, body, SystemTime::now().into()).await?;
+            }
+            Destination::Syslog { address } => {
+                self.send_to_syslog(address, page.records).await.map_err(DeliveryError::Syslog)?;
+            }
+        }
+        Ok(until)
+    }
+
+    async fn send_to_syslog(&self, address: &str, records: Vec<Record>) -> io::Result<()> {
+        let server = SyslogServer::at(address).ok_or(io::ErrorKind::InvalidInput)?;
+        let host = self.node_name.replace(|letter: char| !letter.is_ascii_graphic(), "_");
+        let mut messages = Vec::new();
+        for record in records {
+            let priority = SYSLOG_PRIORITIES[usize::from(record.outcome == AuditOutcome::Refused)];
+            let (time, text) = (record.time, self.json(record));
+            messages.push(SyslogMessage { priority, time, host: &host, tag: "shoal-audit", text });
+        }
+        timeout(SYSLOG_TIMEOUT, server.send(&messages)).await?
+    }
+
+    /// A record has no map, so writing it does not fail.
+    fn json(&self, record: Record) -> String {
+        serde_json::to_string(&record.published(&self.node_id, &self.node_name)).unwrap_or_default()
+    }
+}
+
+fn cursor_path(log: &AuditLog, id: ReceiverId) -> PathBuf {
+    log.directory().join(format!("sent-{id}"))
+}
+
+/// A cursor that is old or lost only makes records come twice, so it is not synced.
+async fn save_cursor(path: PathBuf, sent: Timestamp) {
+    let text = sent.0.to_string();
+    let write =
+        move || shoal_atomic_file::replace(&path, text.as_bytes(), 0o600, Durability::Cached);
+    if let Err(err) = shoal_spawn::blocking(write).await {
+        tracing::debug!(%err, "failed to note how far audit records were sent");
+    }
+}

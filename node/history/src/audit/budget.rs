@@ -1,0 +1,145 @@
+//! Decides which records are a flood, and counts those.
+//!
+//! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and a stranger's address. What
+//! overflows it stays out of the journal that the source shares with others, which gets a summary now and then.
+
+use super::record::Record;
+use shoal_model::Timestamp;
+use shoal_wire::v1::audit::{AuditJournal, AuditKind, AuditVia};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
+
+/// A larger record counts as several.
+const RECORD_BYTES: usize = 512;
+/// The strangers' addresses that have a bucket of their own. All others share one.
+const STRANGERS_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Actions(Option<String>, Option<AuditVia>, AuditKind),
+    Refusals(Option<String>, Option<AuditVia>),
+    Stranger(Option<IpAddr>),
+}
+
+impl Source {
+    /// How many records its bucket holds, and the time in which it loses one.
+    const fn bucket(&self) -> (u32, Duration) {
+        match self {
+            Self::Actions(..) => (2_000, Duration::from_mins(1)),
+            Self::Refusals(..) => (200, Duration::from_mins(5)),
+            Self::Stranger(_) => (20, Duration::from_mins(10)),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Bucket {
+    empty_at: Timestamp,
+    /// The last record that has overflowed, with the count since the last summary.
+    summary: Option<Record>,
+}
+
+/// The buckets of all sources. The store bounds the number of users.
+#[derive(Default)]
+pub(super) struct Budget {
+    users: BTreeMap<Source, Bucket>,
+    strangers: BTreeMap<Source, Bucket>,
+}
+
+impl Budget {
+    /// Whether `record`, which takes `bytes`, goes into its journal. Otherwise it is counted. `now` never goes back.
+    pub(super) fn admits(&mut self, record: &Record, bytes: usize, now: Timestamp) -> bool {
+        let (buckets, source) = match record.journal() {
+            AuditJournal::Strangers => {
+                let own = Source::Stranger(record.address.map(network));
+                let has_room = self.strangers.len() < STRANGERS_MAX;
+                let is_own = has_room || self.strangers.contains_key(&own);
+                (&mut self.strangers, if is_own { own } else { Source::Stranger(None) })
+            }
+            AuditJournal::Refusals => {
+                (&mut self.users, Source::Refusals(record.user.clone(), record.via))
+            }
+            AuditJournal::Actions | AuditJournal::Excess => {
+                (&mut self.users, Source::Actions(record.user.clone(), record.via, record.kind))
+            }
+        };
+        let (records, each) = source.bucket();
+        let bucket = buckets.entry(source).or_default();
+        let cost = each.saturating_mul(bytes.div_ceil(RECORD_BYTES) as u32);
+        let empty_at = bucket.empty_at.max(now).plus(cost);
+        let is_admitted = empty_at.since(now) <= each * records;
+        if is_admitted {
+            bucket.empty_at = empty_at;
+        } else {
+            let before = bucket.summary.as_ref().and_then(|summary| summary.count);
+            bucket.summary =
+                Some(Record { count: Some(before.unwrap_or(0) + 1), ..record.clone() });
+        }
+        is_admitted
+    }
+
+    /// Takes the summaries of all that has overflowed, and forgets the sources whose buckets are empty.
+    pub(super) fn summaries(&mut self, now: Timestamp) -> Vec<Record> {
+        let mut summaries = Vec::new();
+        for buckets in [&mut self.users, &mut self.strangers] {
+            summaries.extend(buckets.values_mut().filter_map(|bucket| bucket.summary.take()));
+            buckets.retain(|_, bucket| bucket.empty_at > now);
+        }
+        summaries
+    }
+
+    /// Whether any source is remembered.
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.users.is_empty() || !self.strangers.is_empty()
+    }
+}
+
+/// One machine often has a whole /64 of IPv6.
+fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+        v4 @ IpAddr::V4(_) => v4,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_wire::v1::audit::AuditOutcome;
+
+    fn of(user: &str, kind: AuditKind, outcome: AuditOutcome) -> Record {
+        Record { user: Some(user.to_owned()), kind, outcome, ..Record::default() }
+    }
+
+    /// Offers a record in each second of a day, and returns how many were admitted.
+    fn day(budget: &mut Budget, record: impl Fn(u32) -> Record) -> usize {
+        let at = |second: u32| Timestamp::from_seconds(second.into());
+        (0..86_400).filter(|second| budget.admits(&record(*second), 400, at(*second))).count()
+    }
+
+    #[test]
+    fn a_flood_gets_a_small_share_is_counted_and_leaves_all_other_budgets_alone() {
+        let (budget, end) = (&mut Budget::default(), Timestamp::from_seconds(86_399));
+        let admitted = day(budget, |_| of("anna", AuditKind::Write, AuditOutcome::Ok));
+        assert!((3_400..=3_440).contains(&admitted), "{admitted}");
+        assert!(budget.admits(&of("ben", AuditKind::Write, AuditOutcome::Ok), 400, end));
+        assert!(budget.admits(&of("anna", AuditKind::Terminal, AuditOutcome::Ok), 400, end));
+        assert!(budget.admits(&of("anna", AuditKind::Write, AuditOutcome::Refused), 400, end));
+        let counts: Vec<_> = budget.summaries(end).iter().map(|summary| summary.count).collect();
+        assert_eq!(counts, [Some(86_400 - admitted as u64)]);
+        assert_eq!(budget.summaries(end), []);
+    }
+
+    #[test]
+    fn strangers_with_endless_addresses_take_bounded_memory_and_room() {
+        let budget = &mut Budget::default();
+        let from = |number: u32| Record {
+            address: Some(IpAddr::V4(number.into())),
+            outcome: AuditOutcome::Refused,
+            ..Record::default()
+        };
+        let admitted = day(budget, from);
+        assert!(admitted < 300 && budget.strangers.len() <= STRANGERS_MAX + 1, "{admitted}");
+    }
+}

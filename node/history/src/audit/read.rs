@@ -1,0 +1,155 @@
+//! Reads the journals page by page, in the order of their serials. All calls block.
+
+use super::record::{JOURNALS, Record};
+use crate::lane::{self, serial_of};
+use serde::{Deserialize, Serialize};
+use shoal_model::{Timestamp, is_named_after};
+use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The most records of a [`Page`].
+pub const PAGE_RECORDS_MAX: usize = 500;
+/// The most records that are looked at for one page, so that a rare filter does not take long between two answers.
+const PAGE_LINES_MAX: usize = 10_000;
+
+/// Which records are wanted. [`shoal_wire::v1::audit::AuditQuery`] explains the filters.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    pub user: Option<String>,
+    pub stack: Option<String>,
+    pub object: Option<String>,
+    pub action: Option<String>,
+    pub kind: Option<AuditKind>,
+    pub outcome: Option<AuditOutcome>,
+    pub since: Option<Timestamp>,
+    pub until: Option<Timestamp>,
+    /// Only records with a higher serial.
+    pub after: Option<Timestamp>,
+    /// Only records with a lower serial.
+    pub before: Option<Timestamp>,
+    /// The newest first.
+    pub is_backwards: bool,
+}
+
+/// A part of the answer to a [`Query`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    pub records: Vec<Record>,
+    /// Set if more may follow: the next query's `after`, or its `before` if it goes backwards.
+    pub next: Option<Timestamp>,
+    /// The serial of the node's newest record.
+    pub newest: Timestamp,
+}
+
+impl Query {
+    /// Whether the filters let `record` pass.
+    pub fn matches(&self, record: &Record) -> bool {
+        let object = record.object.as_deref().unwrap_or_default();
+        let is_user = |name: &String| {
+            [&record.user, &record.subject].into_iter().flatten().any(|own| own == name)
+        };
+        // An object that was not found has no stack, but its name tells which one was meant.
+        let is_in = |stack: &String| {
+            record.stack.as_ref().map_or_else(|| is_named_after(object, stack), |own| own == stack)
+        };
+        let is_object = |name: &String| {
+            let rest = object.strip_prefix(name.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', ':']))
+        };
+        self.user.as_ref().is_none_or(is_user)
+            && self.stack.as_ref().is_none_or(is_in)
+            && self.object.as_ref().is_none_or(is_object)
+            && self.action.as_ref().is_none_or(|words| record.action.contains(words.as_str()))
+            && self.kind.is_none_or(|kind| kind == record.kind)
+            && self.outcome.is_none_or(|outcome| outcome == record.outcome)
+            && self.since.is_none_or(|since| since <= record.time)
+            && self.until.is_none_or(|until| record.time <= until)
+    }
+
+    /// The lowest and the highest serial that can match.
+    fn serials(&self, newest: Timestamp) -> (Timestamp, Timestamp) {
+        let lowest = self.after.map(|after| Timestamp(after.0.saturating_add(1))).max(self.since);
+        let highest = self.before.map_or(newest, |before| Timestamp(before.0.saturating_sub(1)));
+        (lowest.unwrap_or_default(), highest.min(newest))
+    }
+}
+
+/// One page. Records after `newest` are left out, because another journal may still get an earlier one.
+pub(super) fn page(directory: &Path, query: &Query, newest: Timestamp) -> io::Result<Page> {
+    let mut page = Page { newest, ..Page::default() };
+    let serials = query.serials(newest);
+    if serials.0 > serials.1 {
+        return Ok(page);
+    }
+    let mut readers = Vec::new();
+    for (journal, _) in JOURNALS {
+        readers.push(Reader::open(&directory.join(journal.as_str()), serials, query.is_backwards)?);
+    }
+    for count in 1.. {
+        readers.iter_mut().try_for_each(Reader::fill)?;
+        let heads = readers.iter_mut().filter_map(|reader| Some((reader.lines.last()?.0, reader)));
+        let first =
+            heads.min_by_key(|(serial, _)| if query.is_backwards { !serial.0 } else { serial.0 });
+        let Some((serial, line)) = first.and_then(|(_, reader)| reader.lines.pop()) else { break };
+        page.records.extend(
+            serde_json::from_str::<Record>(&line).ok().filter(|record| query.matches(record)),
+        );
+        if page.records.len() == PAGE_RECORDS_MAX || count == PAGE_LINES_MAX {
+            page.next = Some(serial);
+            break;
+        }
+    }
+    Ok(page)
+}
+
+/// The lines of one journal, of which one file is in memory. In both lists the next item is the last.
+struct Reader {
+    segments: Vec<PathBuf>,
+    lines: Vec<(Timestamp, String)>,
+    serials: (Timestamp, Timestamp),
+    is_backwards: bool,
+}
+
+impl Reader {
+    fn open(
+        journal: &Path,
+        serials: (Timestamp, Timestamp),
+        is_backwards: bool,
+    ) -> io::Result<Self> {
+        let mut segments = Vec::new();
+        for (_, segment) in lane::segments(journal)?.into_iter().rev() {
+            let first = lane::first_serial(&segment);
+            if first <= Some(serials.1) {
+                segments.push(segment);
+            }
+            if first.is_some_and(|first| first <= serials.0) {
+                break;
+            }
+        }
+        if is_backwards {
+            segments.reverse();
+        }
+        Ok(Self { segments, lines: Vec::new(), serials, is_backwards })
+    }
+
+    fn fill(&mut self) -> io::Result<()> {
+        while self.lines.is_empty()
+            && let Some(segment) = self.segments.pop()
+        {
+            let wanted = self.serials.0..=self.serials.1;
+            let numbered = |line: &str| {
+                let serial = serial_of(line.as_bytes()).filter(|serial| wanted.contains(serial))?;
+                Some((serial, line.to_owned()))
+            };
+            self.lines = String::from_utf8_lossy(&lane::read(&segment)?)
+                .lines()
+                .filter_map(numbered)
+                .collect();
+            if !self.is_backwards {
+                self.lines.reverse();
+            }
+        }
+        Ok(())
+    }
+}

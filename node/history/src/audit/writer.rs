@@ -1,0 +1,259 @@
+//! The thread that writes the journals.
+
+use super::budget::Budget;
+use super::open::OpenRequests;
+use super::record::{JOURNALS, Record, line};
+use crate::lane::Lane;
+use parking_lot::Mutex;
+use shoal_model::Timestamp;
+use shoal_wire::v1::audit::{AuditJournal, AuditKind, AuditOutcome};
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
+
+/// How often the files are synced. A request that is older than this gets a record of its beginning.
+const PERIOD: Duration = Duration::from_secs(1);
+const SUMMARY_PERIOD: Duration = Duration::from_mins(5);
+/// Records of actions that wait in memory while the disk takes none.
+const BACKLOG_RECORDS_MAX: usize = 4_096;
+
+/// What the thread is asked to do. A permit is its sender's room in the queue.
+pub(super) enum Message {
+    /// A request has begun, or more is known about it.
+    Open { number: u64, record: Box<Record>, _room: Option<OwnedSemaphorePermit> },
+    /// A record, which ends the request with `number`.
+    Write { number: Option<u64>, record: Box<Record>, _room: Option<OwnedSemaphorePermit> },
+    /// Answered once all that came before it is written.
+    Flush { with_summaries: bool, done: oneshot::Sender<()> },
+}
+
+/// What the thread shares with those who write and read.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    pub(super) directory: PathBuf,
+    /// All records up to this serial are in the files.
+    pub(super) newest: watch::Sender<Timestamp>,
+    /// Records that were lost since the daemon started.
+    pub(super) lost: AtomicU64,
+    /// Refusals that found the queue full, and of which no record has told yet.
+    pub(super) skipped: AtomicU64,
+    /// Why the last write has failed.
+    pub(super) problem: Mutex<Option<String>>,
+}
+
+pub(super) struct Writer {
+    shared: Arc<Shared>,
+    journals: [Lane; 4],
+    open: OpenRequests,
+    budget: Budget,
+    backlog: VecDeque<Record>,
+    started: Instant,
+    summarized: Instant,
+    serial: Timestamp,
+    /// How many of the lost records a record has told of.
+    told_lost: u64,
+    is_dirty: bool,
+}
+
+impl Writer {
+    /// Runs until all senders are gone.
+    pub(super) fn run(shared: Arc<Shared>, messages: &Receiver<Message>) {
+        let mut writer = Self::recover(shared);
+        let mut due = Instant::now() + PERIOD;
+        loop {
+            let wait = due.saturating_duration_since(Instant::now());
+            match messages.recv_timeout(if writer.is_idle() { Duration::MAX } else { wait }) {
+                Ok(message) => writer.receive(message),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            if Instant::now() >= due {
+                writer.tick();
+                due = Instant::now() + PERIOD;
+            }
+        }
+    }
+
+    fn recover(shared: Arc<Shared>) -> Self {
+        let journals = JOURNALS.map(|(journal, bytes_max)| {
+            Lane::new(shared.directory.join(journal.as_str()), bytes_max).durable()
+        });
+        // Serials go on growing even if the clock was set back.
+        let serial = journals.iter().filter_map(Lane::last_serial).max().unwrap_or_default();
+        shared.newest.send_replace(serial);
+        let (open, unfinished) = OpenRequests::recover(&shared.directory);
+        let mut writer = Self {
+            shared,
+            journals,
+            open,
+            budget: Budget::default(),
+            backlog: VecDeque::new(),
+            started: Instant::now(),
+            summarized: Instant::now(),
+            serial,
+            told_lost: 0,
+            is_dirty: false,
+        };
+        for record in unfinished {
+            let reason = Some("daemon ended".to_owned());
+            writer.write(Record { outcome: AuditOutcome::Unknown, reason, ..record });
+        }
+        let rewritten = writer.open.rewrite();
+        writer.note_failure(rewritten);
+        writer
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.is_dirty
+            && self.open.is_empty()
+            && self.backlog.is_empty()
+            && !self.budget.is_in_use()
+    }
+
+    fn receive(&mut self, message: Message) {
+        match message {
+            Message::Open { number, record, .. } => {
+                let noted = self.open.note(number, record.bounded());
+                self.is_dirty = true;
+                self.note_failure(noted);
+            }
+            Message::Write { number, record, .. } => {
+                let begun = number.and_then(|number| self.open.get(number)?.begun);
+                self.write(Record { begun, ..record.bounded() });
+                if let Some(number) = number {
+                    let closed = self.open.close(number);
+                    self.note_failure(closed);
+                }
+            }
+            Message::Flush { with_summaries, done } => {
+                if with_summaries {
+                    self.summarize();
+                }
+                // The caller may have given up.
+                done.send(()).unwrap_or_default();
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        let now = Instant::now();
+        for (number, record) in self.open.untold(now.checked_sub(PERIOD).unwrap_or(now)) {
+            self.write(Record { outcome: AuditOutcome::Begun, ..record.clone() });
+            let noted = self.open.note(number, Record { begun: Some(self.serial), ..record });
+            self.note_failure(noted);
+        }
+        if self.summarized.elapsed() >= SUMMARY_PERIOD {
+            self.summarize();
+        }
+        self.drain();
+        let lost = self.shared.lost.load(Ordering::Relaxed);
+        if self.backlog.is_empty() && lost > self.told_lost {
+            let count = lost - std::mem::replace(&mut self.told_lost, lost);
+            self.keep(own_record("lose records", AuditOutcome::Failed, count));
+        }
+        if std::mem::take(&mut self.is_dirty) {
+            let synced = self.journals.iter_mut().try_for_each(Lane::sync);
+            let synced = synced.and_then(|()| self.open.sync());
+            self.note_failure(synced);
+        }
+        // Only a write shows that a disk has room again.
+        if self.backlog.is_empty() && self.shared.problem.lock().is_some() {
+            self.is_dirty = true;
+            if self.open.rewrite().is_ok() {
+                *self.shared.problem.lock() = None;
+            }
+        }
+    }
+
+    fn uptime(&self) -> Timestamp {
+        Timestamp::from_unix(self.started.elapsed())
+    }
+
+    fn summarize(&mut self) {
+        self.summarized = Instant::now();
+        let mut summaries = self.budget.summaries(self.uptime());
+        let skipped = self.shared.skipped.swap(0, Ordering::Relaxed);
+        summaries.extend(
+            (skipped > 0).then(|| own_record("count refusals", AuditOutcome::Refused, skipped)),
+        );
+        for mut summary in summaries {
+            if summary.journal() == AuditJournal::Actions {
+                summary.reason = Some("kept as excess".to_owned());
+            }
+            self.keep(Record { begun: None, ..summary });
+        }
+    }
+
+    /// Writes a record as far as its budget allows.
+    fn write(&mut self, record: Record) {
+        let now = self.uptime();
+        if self.budget.admits(&record, line(&record).len(), now) {
+            self.keep(record);
+        } else if record.journal() == AuditJournal::Actions {
+            self.append_or_lose(AuditJournal::Excess, record);
+        }
+    }
+
+    fn keep(&mut self, record: Record) {
+        match record.journal() {
+            AuditJournal::Actions if self.backlog.len() < BACKLOG_RECORDS_MAX => {
+                self.backlog.push_back(record);
+                self.drain();
+            }
+            journal => self.append_or_lose(journal, record),
+        }
+    }
+
+    fn drain(&mut self) {
+        while let Some(mut record) = self.backlog.pop_front() {
+            if !self.append(AuditJournal::Actions, &mut record) {
+                return self.backlog.push_front(record);
+            }
+        }
+    }
+
+    fn append_or_lose(&mut self, journal: AuditJournal, mut record: Record) {
+        if !self.append(journal, &mut record) {
+            self.shared.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the disk has taken the record.
+    fn append(&mut self, journal: AuditJournal, record: &mut Record) -> bool {
+        let now = Timestamp::from(SystemTime::now()).max(record.time);
+        self.serial = now.max(self.serial.plus(Duration::from_nanos(1)));
+        record.serial = self.serial;
+        self.is_dirty = true;
+        let written = self.journals[journal as usize].append(&line(record));
+        let is_written = written.is_ok();
+        if is_written {
+            self.shared.newest.send_replace(self.serial);
+        }
+        self.note_failure(written);
+        is_written
+    }
+
+    fn note_failure(&self, outcome: io::Result<()>) {
+        let Err(err) = outcome else { return };
+        if self.shared.problem.lock().replace(err.to_string()).is_none() {
+            tracing::error!(%err, "failed to write the audit log; free some room on its disk");
+        }
+    }
+}
+
+/// A record about the log itself.
+fn own_record(action: &str, outcome: AuditOutcome, count: u64) -> Record {
+    Record {
+        time: SystemTime::now().into(),
+        kind: AuditKind::Log,
+        action: action.to_owned(),
+        outcome,
+        count: Some(count),
+        ..Record::default()
+    }
+}
