@@ -14,6 +14,7 @@
 //!   authority that a user brings, and `root_key` has the kinds of key that a root may have.
 //! * [`tunnel`] is a protocol that runs inside other connections. It is here because both the client and the API speak
 //!   it.
+//! * [`login_text`] has the texts with which people log in at the access port: tokens and links.
 //! * [`websocket`] is the framing for a client that is attached to a container. It does no I/O.
 //!
 //! # What it never does
@@ -43,6 +44,7 @@ pub mod identity;
 pub mod import;
 pub mod join;
 pub mod limits;
+pub mod login_text;
 mod pool;
 pub mod query;
 pub mod renewal;

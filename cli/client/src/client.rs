@@ -21,8 +21,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
 use shoal_model::level;
-pub(crate) use shoal_model::reach::Purpose;
-use shoal_wire::docker::system::AuthConfig;
+use shoal_model::reach::Purpose;
+pub(crate) use shoal_wire::docker::system::AuthConfig;
 use shoal_wire::docker::system::Version;
 use shoal_wire::docker::value::{ErrorResponse, Updated};
 use shoal_wire::v1::limit::Limit;
@@ -58,7 +58,7 @@ enum FarEnd {
 pub(crate) struct Client {
     /// The machine that flags, environment or context name. Commands about one machine go nowhere else.
     pub(crate) dialer: Arc<Dialer>,
-    /// What a stored context with an `ssh://` address knows of its cluster.
+    /// What a login, or a stored context with an `ssh://` address, knows of its cluster.
     pub(crate) managers: Option<Arc<Managers>>,
     target: Target,
     pub(crate) context: String,
@@ -89,20 +89,31 @@ impl Client {
     pub(crate) fn new(flags: &GlobalFlags) -> Result<Self> {
         let context = connection::current_context(flags);
         let dialer = Arc::new(Dialer::new(&connection::endpoint(flags, &context)?)?);
-        let is_stored = context != context::DEFAULT;
-        Ok(Self {
-            managers: is_stored.then(|| Managers::of(&context, &dialer)).flatten(),
+        let debug = flags.debug || flags.log_level.as_deref() == Some("debug");
+        Ok(Self { debug, ..Self::by(context, dialer) })
+    }
+
+    /// A client for the machine of a stored context, whatever the environment says.
+    pub(crate) fn of_context(name: &str) -> Result<Self> {
+        let dialer = Dialer::new(&context::Context::load(name)?.endpoint())?;
+        Ok(Self::by(name.to_owned(), Arc::new(dialer)))
+    }
+
+    fn by(context: String, dialer: Arc<Dialer>) -> Self {
+        let learns_managers = context != context::DEFAULT || dialer.is_access_port();
+        Self {
+            managers: learns_managers.then(|| Managers::of(&context, &dialer)).flatten(),
             target: Target::Machine,
             dialer,
             context,
             api_version: config::variable("DOCKER_API_VERSION")
                 .unwrap_or_else(|| API_VERSION.to_owned()),
-            debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
+            debug: false,
             is_trusted: true,
             far_end: None,
             limit: None,
             has_had_answer: Arc::default(),
-        })
+        }
     }
 
     /// A client for a daemon that the user has not chosen to work with, such as a worker's. Its answers are bounded.

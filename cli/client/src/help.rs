@@ -3,12 +3,13 @@
 use clap::Command;
 
 /// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
-const GROUPS: [(&str, &str); 5] = [
+const GROUPS: [(&str, &str); 6] = [
     ("Applications in a cluster", "deploy stack service route ingress cert secret config ui"),
     (
         "The cluster and its machines",
-        "status machine install uninstall init join join-token leave node swarm access net usage doctor daemon playground",
+        "status machine install uninstall init join join-token leave node swarm net usage doctor daemon playground",
     ),
+    ("A team", "access user token whoami audit"),
     (
         "Containers on one machine",
         "run ps logs exec stop start restart rm create attach kill wait pause unpause update rename cp \

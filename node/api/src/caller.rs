@@ -111,6 +111,8 @@ pub(crate) struct Caller {
     pub(crate) credential: Option<CredentialId>,
     /// Who the caller is, as the provider of its login says.
     pub(crate) subject: Option<Arc<str>>,
+    /// That credential, as this manager has looked it up.
+    pub(crate) login: Option<Arc<Authenticated>>,
     /// Where a caller on the network is.
     pub(crate) address: Option<SocketAddr>,
     /// Set for a manager's tunnel.
@@ -140,6 +142,7 @@ impl Caller {
         Self {
             credential: Some(login.credential),
             subject: login.subject.as_deref().map(Arc::from),
+            login: Some(Arc::new(login.clone())),
             address,
             ..caller
         }
@@ -152,6 +155,7 @@ impl Caller {
             access,
             credential: None,
             subject: None,
+            login: None,
             address: None,
             confinement: None,
             purpose: None,
@@ -170,7 +174,8 @@ impl Caller {
     /// The caller as the managers know it. A stranger is refused, because an actor without a credential is root.
     pub(crate) fn actor(&self) -> ApiResult<Actor> {
         self.require_audience(Audience::LoggedIn)?;
-        Ok(Actor { name: self.name.to_string(), credential: self.credential })
+        let name = self.login.as_ref().map_or_else(|| self.name.to_string(), |login| login.actor().name);
+        Ok(Actor { name, credential: self.credential })
     }
 
     /// Refuses a caller who is not in `audience`.

@@ -8,6 +8,7 @@ use crate::state::Api;
 use crate::task_list::{self, Row};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use shoal_model::access::Actor;
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, GetCluster, ListNetworks, ListNodes,
     ListRepairedTasks, ListServices, ListTasks, ListVolumes, ReviewChange,
@@ -79,6 +80,15 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
         frames = redacted.ok_or_else(|| ApiError::new(http::StatusCode::FORBIDDEN, refusal))?;
     }
     Ok(Response::from_frames(frames)?)
+}
+
+/// Asks as root, on behalf of somebody who is logging in. Only for requests that carry their own proof, or whose answer the
+/// caller does not get.
+pub(crate) async fn ask_for_stranger<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
+    require_manager(api)?;
+    let answer = api.control.control(Actor::root("stranger"), request.into()).await?;
+    let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
+    Ok(Response::from_frames(answer.take(wanted).try_collect().await?)?)
 }
 
 /// Has the leader judge a change that is about to be made, and returns its warnings. A refusal is an error with the code

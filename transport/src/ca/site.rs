@@ -5,7 +5,7 @@ use crate::root_key::RootKey;
 use crate::x509::{self, KeyPair, SIGNATURE_ALGORITHM, X509Error};
 use der::asn1::{Ia5String, OctetString, SetOfVec};
 use der::oid::db::rfc4519::{CN, O};
-use der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
+use der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
 use der::{Decode, Encode};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
@@ -244,17 +244,32 @@ pub fn issue_for(
 /// Makes a certificate for `host` that is signed by its own new key. Nobody trusts it, so it lasts as long as a root, and
 /// is never renewed.
 pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
-    let key = KeyPair::generate()?;
-    let name = x509::name(&[(CN, "Shoal temporary certificate")])?;
     let extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,
         extension(&ExtendedKeyUsage(vec![ID_KP_SERVER_AUTH]))?,
         extension(&SubjectAltName(vec![dns_name(host)?]))?,
     ];
-    let signer = RootKey::from_pkcs8_der(&key.pkcs8_der)?;
-    let issuer = Issuer { name: name.clone(), key: signer, identifier: None };
-    let der = issuer.sign(name, &key.public, period(now, super::ROOT_VALIDITY)?, extensions)?;
-    Ok(Temporary { der, key_der: Redacted(key.pkcs8_der) })
+    self_signed("Shoal temporary certificate", extensions, now)
+}
+
+/// Makes a new key and its certificate, for a person's login. The cluster knows the certificate by its digest, and decides by
+/// itself how long it counts.
+pub fn client_certificate(now: Timestamp) -> Result<Temporary, X509Error> {
+    let extensions = vec![
+        critical(&BasicConstraints { ca: false, path_len_constraint: None })?,
+        extension(&ExtendedKeyUsage(vec![ID_KP_CLIENT_AUTH]))?,
+    ];
+    self_signed("Shoal user", extensions, now)
+}
+
+fn self_signed(
+    common_name: &str,
+    extensions: Vec<Extension>,
+    now: Timestamp,
+) -> Result<Temporary, X509Error> {
+    let name = x509::name(&[(CN, common_name)])?;
+    let own = self_signed_root(KeyPair::generate()?, name, extensions, now)?;
+    Ok(Temporary { der: own.certificate_der, key_der: own.key_der })
 }
 
 fn dns_name(host: &str) -> der::Result<GeneralName> {

@@ -34,6 +34,7 @@ pub(crate) mod stack;
 pub(crate) mod system;
 pub(crate) mod ui;
 pub(crate) mod usage;
+pub(crate) mod user;
 pub(crate) mod volume;
 
 pub(crate) use output::{FormatArgs, ListArgs, PruneArgs};
@@ -95,6 +96,14 @@ pub(crate) enum Command {
     /// Manage the port on which people and CI jobs log in
     #[command(subcommand)]
     Access(access::AccessCommand),
+    /// Invite people, give them roles, and log in
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Manage the tokens with which CI jobs and scripts log in
+    #[command(subcommand)]
+    Token(user::TokenCommand),
+    /// Show who you are logged in as, and what you may do
+    Whoami(FormatArgs),
     /// Manage nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),

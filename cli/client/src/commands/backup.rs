@@ -98,6 +98,7 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
     if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
         authority::unlock_key(client, false, false).await?;
     }
+    super::user::warn_of_old_logins(client).await;
     Ok(())
 }
 

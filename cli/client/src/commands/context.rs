@@ -4,6 +4,7 @@ use crate::archive::{self, pack};
 use crate::args::GlobalFlags;
 use crate::args::system::{ContextCommand, ContextFlags};
 use crate::commands::{for_each, inspect_each, print};
+use crate::connection::access_port::TOKEN_VARIABLE;
 use crate::connection::context::{self, Context, DEFAULT};
 use crate::connection::dial::{Dialer, Endpoint};
 use crate::connection::roster::Roster;
@@ -95,9 +96,15 @@ fn store(flags: &GlobalFlags, mut context: Context, changes: &ContextFlags) -> R
         context.meta["Metadata"]["Description"] = description.as_str().into();
     }
     if !changes.docker.is_empty() {
-        let mut new = from_options(flags, &changes.docker)?;
-        context.meta["Endpoints"]["docker"] = new.meta["Endpoints"]["docker"].take();
-        context.files = new.files;
+        let new = from_options(flags, &changes.docker)?;
+        // A login's key exists nowhere else, and holds at every address of its cluster.
+        let is_login = context.endpoint().port.is_some();
+        let Endpoint { host, tls, port } = new.endpoint();
+        if is_login && tls.is_none() && port.is_none() && host.starts_with("tcp://") {
+            context = context.with_host(&host);
+        } else {
+            context.lead_to(new);
+        }
         Roster::forget(&changes.name);
     }
     context.save_as(&changes.name)
@@ -121,12 +128,12 @@ fn from_options(flags: &GlobalFlags, options: &[String]) -> Result<Context> {
         }
     }
     let host = if host.is_empty() { default_endpoint(flags).host } else { host };
-    let host = Dialer::new(&Endpoint { host, tls: None })?.host;
-    Context::new(DEFAULT, &Endpoint { host, tls: Some(tls) })
+    let host = Dialer::new(&Endpoint::plain(host))?.host;
+    Context::new(DEFAULT, &Endpoint { host, tls: Some(tls), port: None })
 }
 
 pub(crate) fn warn_of_variable() {
-    let mut names = [host_variable(), "DOCKER_CONTEXT"].into_iter();
+    let mut names = [host_variable(), TOKEN_VARIABLE, "DOCKER_CONTEXT"].into_iter();
     if let Some(name) = names.find(|name| config::variable(name).is_some()) {
         eprintln!("Warning: {name} overrides the active context: unset it, or use --context");
     }
@@ -174,7 +181,7 @@ fn ls(flags: &GlobalFlags, current: &str, format: Option<&str>, quiet: bool) -> 
     Ok(())
 }
 
-fn details(name: &str, Context { mut meta, files }: Context) -> Value {
+fn details(name: &str, Context { mut meta, files, .. }: Context) -> Value {
     let place = |part| match name {
         DEFAULT => "<IN MEMORY>".to_owned(),
         _ => context::dir(part, name).display().to_string(),
@@ -218,5 +225,5 @@ fn import(file: &str) -> io::Result<Context> {
         bytes.clear();
         data.take(IMPORT_BYTES_MAX).read_to_end(bytes).map(drop)
     })?;
-    Ok(Context { meta: context::parse_meta(&meta)?, files })
+    Ok(Context::imported(context::parse_meta(&meta)?, files))
 }

@@ -6,6 +6,7 @@ use crate::args::groups::{
 };
 use crate::args::stack::StackCommand;
 use crate::args::system::SystemCommand;
+use crate::args::user::UserCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
 use crate::commands::build::build;
@@ -28,6 +29,8 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
     match command {
         Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
+        Command::User(UserCommand::Login(args)) => super::login::login(args).await,
+        Command::User(UserCommand::Logout) => super::login::logout(&flags).await,
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),
         command => in_scope(&Client::new(&flags)?, command).await,
     }
@@ -57,6 +60,9 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Access(command) => access::dispatch(client, command).await,
         Command::Alert(command) => alert::dispatch(client, command).await,
         Command::Audit(args) => audit::dispatch(client, args).await,
+        Command::User(command) => super::user::dispatch(client, command).await,
+        Command::Token(command) => super::user::token(client, command).await,
+        Command::Whoami(format) => super::user::whoami(client, &format).await,
         Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,

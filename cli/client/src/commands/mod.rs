@@ -29,6 +29,7 @@ mod floating;
 pub(crate) mod image;
 mod ingress;
 mod inspect;
+mod login;
 mod logs;
 pub(crate) mod net;
 pub(crate) mod network;
@@ -61,6 +62,7 @@ pub(crate) mod tasks;
 mod traefik;
 mod traffic;
 mod usage;
+mod user;
 pub(crate) mod volume;
 
 pub(crate) use crate::render::human::short_id;

@@ -40,6 +40,9 @@ impl Scope {
             | Command::Access(_)
             | Command::Alert(_)
             | Command::Audit(_)
+            | Command::User(_)
+            | Command::Token(_)
+            | Command::Whoami(_)
             | Command::Net(_)
             | Command::Login(_)
             | Command::Status { .. } => Self::Cluster,

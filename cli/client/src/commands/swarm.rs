@@ -41,6 +41,9 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     let node = client.post(&["swarm", "init"]).body(&request).json::<String>().await?;
     let node = node.trim().trim_matches('"').to_owned();
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
+    if request.force_new_cluster {
+        super::user::warn_of_old_logins(client).await;
+    }
     print_join_command(client, Role::Worker).await?;
     print(
         "\nTo add a manager to this swarm, run 'shoal join-token manager' and follow the instructions.\n",

@@ -1,5 +1,6 @@
 //! Named daemons, in the store that Docker's client and its plugins use too.
 
+use super::access_port::PortAccess;
 use super::config;
 use super::dial::Endpoint;
 use super::tls::{self, TlsFiles};
@@ -14,20 +15,49 @@ use std::path::{Path, PathBuf};
 /// The context that is not stored: flags and environment make it.
 pub(crate) const DEFAULT: &str = "default";
 
+/// The key in `Metadata` under which a login has the pin of its access port. Docker's client keeps it.
+const PIN_KEY: &str = "ShoalPin";
+
 pub(crate) struct Context {
     /// `meta.json`, an object. Fields of other programs are preserved.
     pub(crate) meta: Value,
     /// The content of those of [`tls::FILES`] that it has.
     pub(crate) files: BTreeMap<&'static str, Vec<u8>>,
+    /// A login's token. It is a file beside `meta.json`, because Docker's client warns of unknown files among the others.
+    token: Option<String>,
 }
 
 impl Context {
     pub(crate) fn new(name: &str, endpoint: &Endpoint) -> Result<Self> {
         let skip = endpoint.tls.as_ref().is_some_and(|tls| !tls.verify);
         let docker = json!({"Host": endpoint.host, "SkipTLSVerify": skip});
-        let meta = json!({"Name": name, "Metadata": {}, "Endpoints": {"docker": docker}});
+        let mut meta = json!({"Name": name, "Metadata": {}, "Endpoints": {"docker": docker}});
         let files = endpoint.tls.as_ref().map(TlsFiles::read).transpose()?.unwrap_or_default();
-        Ok(Self { meta, files })
+        if let Some(pin) = endpoint.port.as_ref().and_then(|port| port.pin().ok()?) {
+            meta["Metadata"][PIN_KEY] = pin.into();
+        }
+        let token = match &endpoint.port {
+            Some(PortAccess::Token(token)) => Some(token.clone()),
+            _ => None,
+        };
+        Ok(Self { meta, files, token })
+    }
+
+    /// A context that was read from an archive.
+    pub(crate) const fn imported(meta: Value, files: BTreeMap<&'static str, Vec<u8>>) -> Self {
+        Self { meta, files, token: None }
+    }
+
+    /// Leads the context to the daemon of another one, with that one's login.
+    pub(crate) fn lead_to(&mut self, mut other: Self) {
+        self.meta["Endpoints"]["docker"] = other.meta["Endpoints"]["docker"].take();
+        if let Some(metadata) = self.meta["Metadata"].as_object_mut() {
+            metadata.remove(PIN_KEY);
+        }
+        if let Some(pin) = other.meta["Metadata"].get(PIN_KEY) {
+            self.meta["Metadata"][PIN_KEY] = pin.clone();
+        }
+        (self.files, self.token) = (other.files, other.token);
     }
 
     pub(crate) fn load(name: &str) -> Result<Self> {
@@ -36,7 +66,12 @@ impl Context {
             return Err(CliError::Refused(text));
         }
         let files = TlsFiles::in_dir(&certificates(name), true).read()?;
-        Ok(Self { meta: read_meta(&dir("meta", name))?, files })
+        let path = token_file(name);
+        let token = match std::fs::read_to_string(&path) {
+            Err(err) if err.kind() == ErrorKind::NotFound => None,
+            read => Some(read.map_err(CliError::file("read", &path))?),
+        };
+        Ok(Self { meta: read_meta(&dir("meta", name))?, files, token })
     }
 
     /// The daemon of a stored context.
@@ -44,8 +79,10 @@ impl Context {
         let docker = &self.meta["Endpoints"]["docker"];
         let skip = docker["SkipTLSVerify"] == true;
         let tls = TlsFiles::in_dir(&certificates(text(&self.meta["Name"])), !skip);
+        let pinned = self.meta["Metadata"][PIN_KEY].as_str().map(str::to_owned);
         Endpoint {
             host: text(&docker["Host"]).to_owned(),
+            port: self.token.clone().map(PortAccess::Token).or(pinned.map(PortAccess::Pinned)),
             tls: (skip || !self.files.is_empty()).then_some(tls),
         }
     }
@@ -65,6 +102,11 @@ impl Context {
                 Some(bytes) => config::write_private(&path, bytes)?,
                 None => removed(std::fs::remove_file(&path), &path)?,
             }
+        }
+        let path = token_file(name);
+        match &self.token {
+            Some(token) => config::write_private(&path, token.as_bytes())?,
+            None => removed(std::fs::remove_file(&path), &path)?,
         }
         self.meta["Name"] = name.into();
         config::write_private(
@@ -108,7 +150,12 @@ fn read_meta(dir: &Path) -> Result<Value> {
     std::fs::read(&path).and_then(|bytes| parse_meta(&bytes)).map_err(CliError::file("read", &path))
 }
 
-fn certificates(name: &str) -> PathBuf {
+fn token_file(name: &str) -> PathBuf {
+    dir("meta", name).join("token")
+}
+
+/// The folder that Docker's client takes as `DOCKER_CERT_PATH`.
+pub(crate) fn certificates(name: &str) -> PathBuf {
     dir("tls", name).join("docker")
 }
 

@@ -1,8 +1,9 @@
-//! The handle to one daemon: on a unix socket, by TCP with or without TLS, or through `ssh`.
+//! The handle to one daemon: on a unix socket, by TCP with or without TLS, at an access port, or through `ssh`.
 //!
 //! *Invariants:* a request that fails with [`CliError::Connect`] or [`CliError::Denied`] has not reached the daemon.
 //! No request is sent with a [`Limit`] that the daemon has not confirmed on that same connection.
 
+use super::access_port::{PortAccess, TOKEN_VARIABLE};
 use super::login::{LOGIN_MAX, Login};
 use super::pool::{self, Body, Pool};
 use super::relay::{Relay, Slot};
@@ -13,9 +14,11 @@ use crate::program::program_name;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use hyper::header::{HOST, HeaderValue};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
+use shoal_model::access::port::SERVER_NAME;
 use shoal_model::error::chain;
+use shoal_transport::login_text::Link;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::io;
 use std::sync::Arc;
@@ -35,6 +38,15 @@ pub(crate) struct Endpoint {
     pub(crate) host: String,
     /// The TLS files, which are only used for TCP.
     pub(crate) tls: Option<TlsFiles>,
+    /// Set if `host` is a cluster's access port.
+    pub(crate) port: Option<PortAccess>,
+}
+
+impl Endpoint {
+    /// A daemon that needs neither TLS nor a login.
+    pub(crate) const fn plain(host: String) -> Self {
+        Self { host, tls: None, port: None }
+    }
 }
 
 /// An endpoint that was understood. Nothing is opened until it is used.
@@ -57,11 +69,25 @@ enum Transport {
         port: u16,
         tls: Option<TlsConnector>,
     },
+    Port {
+        /// `HOST:PORT`.
+        authority: String,
+        login: PortLogin,
+    },
     Ssh {
         relay: Box<Relay>,
         /// The remote client and its flags, unless the relay is a script.
         client: Option<String>,
     },
+}
+
+/// What is the same at all managers of a cluster's access port.
+#[derive(Clone)]
+struct PortLogin {
+    tls: TlsConnector,
+    /// Whether the server is recognised by its root, at whichever address.
+    is_pinned: bool,
+    bearer: Option<HeaderValue>,
 }
 
 /// What the next request travels on.
@@ -72,7 +98,15 @@ enum Next {
 }
 
 impl Dialer {
-    pub(crate) fn new(Endpoint { host, tls }: &Endpoint) -> Result<Self> {
+    pub(crate) fn new(Endpoint { host, tls, port }: &Endpoint) -> Result<Self> {
+        if let Some(access) = port {
+            let mut config = access.config(tls.as_ref())?;
+            config.resumption = rustls::client::Resumption::disabled();
+            let is_pinned = access.pin()?.is_some();
+            let login =
+                PortLogin { tls: Arc::new(config).into(), is_pinned, bearer: access.bearer()? };
+            return Self::at_port(host, login);
+        }
         let invalid = || {
             let expected =
                 "expected unix://PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST[:PORT][/SOCKET]";
@@ -101,6 +135,35 @@ impl Dialer {
             _ => return Err(invalid()),
         };
         Ok(Self::by(host.clone(), way))
+    }
+
+    fn at_port(host: &str, login: PortLogin) -> Result<Self> {
+        let Some(Link { authority, .. }) = Link::parse(host) else {
+            return Err(CliError::Usage(format!(
+                "a login is for a cluster's access port, and `{host}` is none: set SHOAL_HOST to \
+                 tcp://HOST:PORT, or unset {TOKEN_VARIABLE}"
+            )));
+        };
+        Ok(Self::by(format!("tcp://{authority}"), Transport::Port { authority, login }))
+    }
+
+    /// Another manager of the same cluster. At an access port it gets the same login.
+    pub(super) fn beside(&self, host: &str) -> Result<Self> {
+        match &self.way {
+            Transport::Port { login, .. } => Self::at_port(host, login.clone()),
+            _ => Ok(Self::new(&Endpoint::plain(host.to_owned()))?.unattended()),
+        }
+    }
+
+    /// Whether the daemon is reached at a cluster's access port.
+    pub(crate) const fn is_access_port(&self) -> bool {
+        matches!(self.way, Transport::Port { .. })
+    }
+
+    fn authorize(&self, request: &mut Request<Body>) {
+        if let Transport::Port { login: PortLogin { bearer: Some(bearer), .. }, .. } = &self.way {
+            request.headers_mut().insert(AUTHORIZATION, bearer.clone());
+        }
     }
 
     /// Reaches a daemon by a remote `command`, which must end in `system dial-stdio`.
@@ -149,6 +212,7 @@ impl Dialer {
         if let Some(limit) = limit {
             request.headers_mut().insert(LIMIT_HEADER, HeaderValue::from_static(limit.as_str()));
         }
+        self.authorize(&mut request);
         loop {
             let (mut sender, is_new) = match self.idle_or_slot(limit).await {
                 Next::Idle(sender) => (sender, false),
@@ -156,7 +220,10 @@ impl Dialer {
             };
             match sender.try_send_request(request).await {
                 Ok(response) => {
-                    if limit.is_some() || self.relay().is_some_and(Relay::is_plain) {
+                    if limit.is_some()
+                        || self.is_access_port()
+                        || self.relay().is_some_and(Relay::is_plain)
+                    {
                         shoal_spawn::spawn(Arc::clone(&self.pool).keep(sender, limit));
                     }
                     return Ok(response);
@@ -207,6 +274,7 @@ impl Dialer {
         *ping.uri_mut() = Uri::from_static("/_ping");
         ping.headers_mut().insert(HOST, HeaderValue::from_static("shoal"));
         ping.headers_mut().insert(LIMIT_HEADER, limit.clone());
+        self.authorize(&mut ping);
         let (answer, mut body) = sender.send_request(ping).await.map_err(lost)?.into_parts();
         if !answer.status.is_success() {
             return Err(failed(format!("it answers a ping with {}", answer.status)));
@@ -241,6 +309,14 @@ impl Dialer {
                 Some(slot) => relay.open(slot).await,
                 None => relay.open(relay.slot().await).await,
             },
+            Transport::Port { authority, login } => {
+                let stream = TcpStream::connect(authority.as_str()).await?;
+                stream.set_nodelay(true)?;
+                let own_name = name_and_port(authority).map_or("", |(name, _)| name);
+                let name = if login.is_pinned { SERVER_NAME } else { own_name };
+                let name = name.to_owned().try_into().map_err(io::Error::other)?;
+                Ok(Box::new(login.tls.connect(name, stream).await?))
+            }
             Transport::Tcp { name, port, tls } => {
                 let stream = TcpStream::connect((name.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;

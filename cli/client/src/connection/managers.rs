@@ -4,7 +4,7 @@
 //! cluster. A request that may change something is sent once, and is never abandoned here. Only for the context's own
 //! machine may `ssh` ask the user about a host key.
 
-use super::dial::{Dialer, Endpoint};
+use super::dial::Dialer;
 use super::pool::Body;
 use super::probe::{News, cluster_id, ping, probe, stranger};
 use super::race::{Race, race};
@@ -78,9 +78,12 @@ pub(crate) struct Origin {
 }
 
 impl Managers {
-    /// `None` unless `home` is reached through `ssh`: nothing tells where else other addresses would have to lead.
+    /// `None` unless `home` is reached through `ssh` or at an access port: nothing tells where else other addresses would
+    /// have to lead.
     pub(crate) fn of(context: &str, home: &Arc<Dialer>) -> Option<Arc<Self>> {
-        roster::split(&home.host)?;
+        if !home.is_access_port() {
+            roster::split(&home.host)?;
+        }
         let state = State {
             roster: Roster::load(context, &home.host),
             dialers: HashMap::from([(home.host.clone(), Arc::clone(home))]),
@@ -202,6 +205,14 @@ impl Managers {
     pub(crate) fn way_out(&self) -> Option<String> {
         let other = self.state.lock().roster.others().next().cloned();
         let Entry { name, host, .. } = other?;
+        if self.home.is_access_port() {
+            return Some(format!(
+                "This is about one machine, so no other is asked. `shoal context update {} --docker \
+                 host={host}` moves the context to another manager.",
+                self.context
+            ))
+            .filter(|_| self.context != super::context::DEFAULT);
+        }
         Some(format!(
             "This is about one machine, so no other is asked. `--host {host}` asks `{name}`, and \
              `shoal context update {} --docker host={host}` moves the context there.",
@@ -355,13 +366,15 @@ impl Managers {
             let second = roster.name_of(&manager.host);
             eprintln!("WARNING: using the manager {second} instead of {first}: {why}");
         }
-        if let Some(News { info, managers }) = news {
-            self.revise(|roster| {
+        match news {
+            Some(News::Daemon { info, managers }) => self.revise(|roster| {
                 roster.note_answer(&manager.host, &info);
                 if let Some(nodes) = &managers {
                     roster.note_nodes(nodes);
                 }
-            });
+            }),
+            Some(News::Port(addresses)) => self.revise(|roster| roster.note_addresses(&addresses)),
+            None => {}
         }
         self.current.send_replace(Some(Arc::clone(&manager)));
         self.hear(&manager, true);
@@ -377,10 +390,8 @@ impl Managers {
                 continue;
             }
             if !state.dialers.contains_key(&host) {
-                let Ok(dialer) = Dialer::new(&Endpoint { host: host.clone(), tls: None }) else {
-                    continue;
-                };
-                state.dialers.insert(host.clone(), Arc::new(dialer.unattended()));
+                let Ok(dialer) = self.home.beside(&host) else { continue };
+                state.dialers.insert(host.clone(), Arc::new(dialer));
             }
             candidates.extend(state.dialers.get(&host).cloned());
         }
@@ -414,6 +425,9 @@ impl Managers {
             {
                 text += &format!("\n    To check its key, run `ssh {}`.", machine.url());
             }
+        }
+        if self.home.is_access_port() {
+            return Unanswered(text + "\nAn admin can check the port with `shoal access show`.");
         }
         Unanswered(
             text + "\nIf a machine runs, try `ssh` to it by hand. Only the context's own may ask about a host \

@@ -1,5 +1,6 @@
 //! Which daemon a command talks to: flags first, then the environment, then the user's current context.
 
+pub(crate) mod access_port;
 pub(crate) mod choice;
 pub(crate) mod config;
 pub(crate) mod context;
@@ -19,6 +20,7 @@ pub(crate) mod tunnel;
 use crate::args::GlobalFlags;
 use crate::error::Result;
 use crate::program::program_name;
+use access_port::{PortAccess, TOKEN_VARIABLE};
 use config::variable;
 use dial::Endpoint;
 use std::path::{Path, PathBuf};
@@ -36,6 +38,8 @@ pub(crate) fn current_context(flags: &GlobalFlags) -> String {
     let name = match &flags.context {
         Some(name) => name.clone(),
         None if flags.host.is_some() || variable(host_variable()).is_some() => String::new(),
+        // A job with a token must never act as whoever has set up the current context.
+        None if variable(TOKEN_VARIABLE).is_some() => String::new(),
         None => variable("DOCKER_CONTEXT").unwrap_or_else(choice::chosen),
     };
     if name.is_empty() { context::DEFAULT.to_owned() } else { name }
@@ -67,5 +71,6 @@ pub(crate) fn default_endpoint(flags: &GlobalFlags) -> Endpoint {
         let dockers = program_name() == "docker" && Path::new(DOCKER_SOCKET).exists();
         format!("unix://{}", if dockers { DOCKER_SOCKET } else { SHOAL_SOCKET })
     });
-    Endpoint { host, tls }
+    let port = variable(TOKEN_VARIABLE).map(|token| PortAccess::Token(token.trim().to_owned()));
+    Endpoint { host, tls, port }
 }

@@ -1,7 +1,7 @@
 //! HTTP on a connection, and the connections that wait for their next request.
 //!
-//! Reuse pays where a new connection costs round trips: for the dashboard, whose [`Limit`] each one must confirm, and
-//! where each one is an ssh session.
+//! Reuse pays where a new connection costs round trips: for the dashboard, whose [`Limit`] each one must confirm, at an
+//! access port, and where each one is an ssh session.
 
 use super::relay::SESSIONS_MAX;
 use super::stream::{Stream, Unreached};

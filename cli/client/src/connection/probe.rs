@@ -1,6 +1,6 @@
 //! Asks a daemon, in one round trip, whether it is a manager of the context's cluster, and who the others are.
 //!
-//! The questions are those of Docker's API, so that every version of Shoal answers them.
+//! The questions are those of Docker's API, so that every version of Shoal answers them. An access port has one of its own.
 
 use super::dial::Dialer;
 use super::pool::Body;
@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use shoal_model::error::chain;
 use shoal_wire::docker::node::Node;
 use shoal_wire::docker::system::SwarmInfo;
+use shoal_wire::v1::port::AccessPort;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +28,13 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 const LIST_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// What a [fit](Standing::Fit) manager has told.
-pub(super) struct News {
-    pub(super) info: SwarmInfo,
-    pub(super) managers: Option<Vec<Node>>,
+pub(super) enum News {
+    Daemon {
+        info: Box<SwarmInfo>,
+        managers: Option<Vec<Node>>,
+    },
+    /// The ways to an access port, as `HOST:PORT`.
+    Port(Vec<String>),
 }
 
 #[derive(serde::Deserialize)]
@@ -46,6 +51,9 @@ pub(super) async fn probe(
     roster: Roster,
     context: String,
 ) -> Verdict<Option<News>> {
+    if dialer.is_access_port() {
+        return probe_port(&dialer).await;
+    }
     let info = pin!(get::<Info>(&dialer, "/info"));
     let list = pin!(get::<Vec<Node>>(&dialer, MANAGERS));
     let (info, list) = match select(info, list).await {
@@ -63,12 +71,22 @@ pub(super) async fn probe(
         Standing::Fit => {
             let listed = tokio::time::timeout(LIST_WAIT_MAX, list).await;
             let managers = listed.ok().and_then(Result::ok).flatten();
-            Verdict::Good(Some(News { info, managers }))
+            Verdict::Good(Some(News::Daemon { info: Box::new(info), managers }))
         }
         Standing::Leaderless => Verdict::Fallback(None),
         Standing::NoManager(_) if is_alone => Verdict::Fallback(None),
         Standing::NoManager(reason) => Verdict::Failed(CliError::Refused(reason)),
         Standing::Stranger => Verdict::Failed(CliError::Refused(stranger(&dialer.host, &context))),
+    }
+}
+
+/// The pin has shown the cluster already. A manager that refuses the login or has no leader is a fallback, whose own answers
+/// then tell the user.
+async fn probe_port(dialer: &Dialer) -> Verdict<Option<News>> {
+    match get::<AccessPort>(dialer, "/shoal/v1/access").await {
+        Ok(Some(port)) => Verdict::Good(Some(News::Port(port.addresses))),
+        Ok(None) => Verdict::Fallback(None),
+        Err(error) => Verdict::Failed(error),
     }
 }
 

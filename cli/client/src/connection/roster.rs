@@ -8,6 +8,7 @@ use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
 use shoal_model::error::printable;
+use shoal_transport::login_text::Link;
 use shoal_wire::docker::node::{Node, NodeRole};
 use shoal_wire::docker::system::SwarmInfo;
 use std::path::PathBuf;
@@ -107,7 +108,7 @@ impl Roster {
 
     /// How messages call the machine at an address.
     pub(crate) fn name_of(&self, host: &str) -> String {
-        match self.managers.iter().find(|entry| entry.host == host) {
+        match self.managers.iter().find(|entry| entry.host == host && !entry.name.is_empty()) {
             Some(entry) => format!("`{}` ({host})", entry.name),
             None => host.to_owned(),
         }
@@ -134,6 +135,16 @@ impl Roster {
         if host == self.host {
             self.node_id.clone_from(&info.node_id);
         }
+    }
+
+    /// Takes the managers from the addresses of an access port. The context's own stays first, since the user may know a
+    /// better way than the cluster does.
+    pub(crate) fn note_addresses(&mut self, addresses: &[String]) {
+        let links = addresses.iter().filter_map(|address| Link::parse(address));
+        let hosts = links.map(|link| format!("tcp://{}", link.authority));
+        let others = hosts.filter(|host| *host != self.host).take(2 * MANAGERS_MAX);
+        let entry = |host: String| Entry { id: String::new(), name: String::new(), host };
+        self.managers = std::iter::once(self.host.clone()).chain(others).map(entry).collect();
     }
 
     /// Takes the managers from a list of nodes that has them all.

@@ -1,10 +1,15 @@
 //! TLS towards a daemon on TCP.
 
 use crate::error::{CliError, Result};
+use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    WantsVerifier,
+};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,16 +46,8 @@ impl TlsFiles {
     }
 
     pub(crate) fn config(&self) -> Result<ClientConfig> {
-        #[expect(
-            deprecated,
-            reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
-        )]
-        let provider = rustls::crypto::ring::default_provider();
-        let anybody =
-            AcceptAnyServer(provider.signature_verification_algorithms.supported_schemes());
-        let builder = ClientConfig::builder_with_provider(provider.into())
-            .with_safe_default_protocol_versions()
-            .expect("ring has cipher suites for the default versions of TLS");
+        let (builder, algorithms) = builder();
+        let anybody = AcceptAnyServer(algorithms.supported_schemes());
         let builder = match (self.verify, &self.ca) {
             (false, _) => builder.dangerous().with_custom_certificate_verifier(Arc::new(anybody)),
             (true, Some(path)) => {
@@ -64,6 +61,14 @@ impl TlsFiles {
                 ));
             }
         };
+        self.with_certificate(builder)
+    }
+
+    /// Completes a configuration with the client's certificate, if there is one.
+    pub(super) fn with_certificate(
+        &self,
+        builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    ) -> Result<ClientConfig> {
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());
         };
@@ -72,6 +77,20 @@ impl TlsFiles {
         let config = builder.with_client_auth_cert(certificates(cert)?, secret);
         config.map_err(io::Error::other).map_err(CliError::file("use the certificate", cert))
     }
+}
+
+/// The beginning of a configuration, and the signatures that its verifier can check.
+pub(super) fn builder() -> (ConfigBuilder<ClientConfig, WantsVerifier>, WebPkiSupportedAlgorithms) {
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+    )]
+    let provider = rustls::crypto::ring::default_provider();
+    let algorithms = provider.signature_verification_algorithms;
+    let builder = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("ring has cipher suites for the default versions of TLS");
+    (builder, algorithms)
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {

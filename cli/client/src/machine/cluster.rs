@@ -53,7 +53,7 @@ impl Cluster {
     /// Talks to the manager at `destination`, with the other settings of `client`.
     pub(super) async fn through(client: &Client, destination: &Destination) -> Result<Self> {
         let mut client = client.clone();
-        client.dialer = Arc::new(Dialer::new(&Endpoint { host: destination.url(), tls: None })?);
+        client.dialer = Arc::new(Dialer::new(&Endpoint::plain(destination.url()))?);
         Self::over_ssh(client, destination).await
     }
 

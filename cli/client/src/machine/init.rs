@@ -61,7 +61,7 @@ impl Plan<'_> {
         if !self.is_founded(&machine).await? {
             self.check_context_is_spare()?;
             if !self.is_saved {
-                let endpoint = Endpoint { host: self.destination.url(), tls: None };
+                let endpoint = Endpoint::plain(self.destination.url());
                 Context::new(self.context, &endpoint)?.save_as(self.context)?;
             }
             // The machine may have been set up anew, and the context still knows the cluster that was there.

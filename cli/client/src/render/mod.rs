@@ -4,6 +4,7 @@ pub(crate) mod build_steps;
 pub(crate) mod containers;
 pub(crate) mod disk_usage;
 pub(crate) mod human;
+pub(crate) mod identities;
 pub(crate) mod images;
 pub(crate) mod list;
 pub(crate) mod node_loss;

@@ -18,6 +18,7 @@ pub mod dns;
 mod endpoint;
 mod error;
 pub mod event;
+pub mod identity;
 pub mod image;
 pub mod ingress;
 pub mod limit;

@@ -61,7 +61,8 @@ fn delete_credentials(
     identity_id: IdentityId,
     is_meant: impl Fn(&Credential) -> bool,
 ) {
-    let meant = transaction.state.credentials_by_identity(identity_id).filter(|found| is_meant(found));
+    let meant =
+        transaction.state.credentials_by_identity(identity_id).filter(|found| is_meant(found));
     let keys: Vec<_> = meant.map(|found| ObjectKey::Credential(found.id)).collect();
     for key in keys {
         transaction.delete(key);

@@ -21,6 +21,7 @@ mod entrance;
 mod events;
 mod follow;
 mod gather;
+mod identities;
 mod image_commit;
 mod image_push;
 mod image_rights;
@@ -83,6 +84,7 @@ pub(crate) fn table() -> Vec<Route> {
         dns_records::routes,
         entrance::routes,
         events::routes,
+        identities::routes,
         image_commit::routes,
         image_push::routes,
         image_transfer::routes,

@@ -1,0 +1,112 @@
+//! `shoal user …` and `shoal token …`
+
+use super::alert::TableArgs;
+use clap::{Args, Subcommand};
+use shoal_wire::v1::identity::Role;
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum UserCommand {
+    /// Print a single-use link for a new user; without a role, for another computer of a user
+    Invite(InviteArgs),
+    /// Log this computer in to a cluster, and make it the current context
+    Login(LoginArgs),
+    /// End this computer's login, and remove its context
+    Logout,
+    /// Give a user or a token a role in stacks, with host names and ports
+    Grant {
+        /// A user or a token
+        name: String,
+        #[command(flatten)]
+        grant: GrantArgs,
+    },
+    /// Take a role, stacks, host names or ports from a user or a token
+    Revoke {
+        /// A user or a token
+        name: String,
+        #[command(flatten)]
+        grant: GrantArgs,
+    },
+    /// List the users, or the grants and logins of one
+    #[command(visible_alias = "list")]
+    Ls {
+        /// A user or a token
+        name: Option<String>,
+        #[command(flatten)]
+        table: TableArgs,
+    },
+    /// Remove users, and end all that they have open
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_name = "USER")]
+        names: Vec<String>,
+        /// Keep the user, and end only the login with this ID, such as that of a lost computer
+        #[arg(long, value_name = "ID")]
+        login: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum TokenCommand {
+    /// Print a new token for a CI job or a script
+    Create {
+        name: String,
+        #[command(flatten)]
+        grant: GrantArgs,
+        /// When it stops working: at most 366d (default 90d)
+        #[arg(long, value_name = "DURATION")]
+        expires: Option<String>,
+    },
+    /// List the tokens
+    #[command(visible_alias = "list")]
+    Ls(TableArgs),
+    /// Remove tokens, and end all that they have open
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_name = "TOKEN")]
+        names: Vec<String>,
+    },
+}
+
+// One grant.
+#[derive(Debug, Args)]
+pub(crate) struct GrantArgs {
+    /// viewer (state and logs), deployer (changes and enters its stacks) or admin (root)
+    #[arg(long)]
+    pub(crate) role: Option<Role>,
+    /// A stack's name, a prefix such as 'shop*', or '*' for all
+    #[arg(long = "stack", value_name = "STACK")]
+    pub(crate) stacks: Vec<String>,
+    /// A host name that the stacks' routes may claim, or '*.DOMAIN' for all below a domain
+    #[arg(long = "hostname", value_name = "NAME")]
+    pub(crate) hosts: Vec<String>,
+    /// A port that the stacks may publish: 8080, 9000-9100 or 53/udp
+    #[arg(long = "port", value_name = "PORT")]
+    pub(crate) ports: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InviteArgs {
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) grant: GrantArgs,
+    /// When the new user loses all access, such as 30d (default: never)
+    #[arg(long, value_name = "DURATION", requires = "role")]
+    pub(crate) expires: Option<String>,
+    /// How long the link works: at most 7d (default 1d)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) valid: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LoginArgs {
+    /// The link of an invitation; `-` reads it from standard input
+    pub(crate) link: String,
+    /// The name of the new context (default: the cluster's host name)
+    #[arg(long, value_name = "CONTEXT")]
+    pub(crate) name: Option<String>,
+    /// Reach the cluster here, instead of at the address in the link
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) address: Option<String>,
+}

@@ -1,0 +1,148 @@
+//! `shoal user …`, `shoal token …` and `shoal whoami`.
+
+use crate::args::FormatArgs;
+use crate::args::alert::TableArgs;
+use crate::args::user::{GrantArgs, InviteArgs, TokenCommand, UserCommand};
+use crate::client::{Client, protocol};
+use crate::commands::{for_each, print, print_objects};
+use crate::error::{CliError, Result};
+use crate::render::identities;
+use crate::render::list::ListStyle;
+use crate::spec::parse;
+use crate::wait::retry;
+use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::identity::{
+    CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewToken, REMOVE_TOKEN,
+    REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, TOKENS, USER, USERS, WHOAMI,
+};
+
+pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()> {
+    match command {
+        UserCommand::Invite(args) => invite(client, args).await,
+        UserCommand::Grant { name, grant } => {
+            let grant = required_grant(grant)?;
+            show_grants(&client.v1(&GRANT, &[&name]).body(&grant).send().await?)
+        }
+        UserCommand::Revoke { name, grant: GrantArgs { role, stacks, hosts, ports } } => {
+            let revocation = Revocation { role, stacks, hosts, ports };
+            if revocation == Revocation::default() {
+                let text = "say what to revoke: add `--role`, `--stack`, `--hostname` or `--port`";
+                return Err(CliError::Usage(text.to_owned()));
+            }
+            show_grants(&client.v1(&REVOKE, &[&name]).body(&revocation).send().await?)
+        }
+        UserCommand::Ls { name: None, table } => print(&identities::users(
+            &client.v1(&USERS, &[]).send().await?,
+            &style(&table, "Name"),
+        )?),
+        UserCommand::Ls { name: Some(name), table } => {
+            let found = client.v1(&USER, &[&name]).send().await?;
+            print(&identities::details(&found, &style(&table, "ID"))?)
+        }
+        UserCommand::Rm { names, login } => {
+            let query = RemoveUserQuery { login };
+            for_each(&names, async |name| {
+                client.v1(&REMOVE_USER, &[name]).query(&query).send().await?;
+                print(&format!("{}\n", query.login.as_deref().unwrap_or(name)))
+            })
+            .await
+        }
+        UserCommand::Login(_) | UserCommand::Logout => {
+            Err(CliError::Usage("this command makes a connection of its own".to_owned()))
+        }
+    }
+}
+
+pub(super) async fn token(client: &Client, command: TokenCommand) -> Result<()> {
+    match command {
+        TokenCommand::Create { name, grant, expires } => {
+            let expires_seconds = seconds("--expires", expires.as_deref())?;
+            let new = NewToken { grants: vec![required_grant(grant)?], expires_seconds };
+            let made = client.v1(&CREATE_TOKEN, &[&name]).body(&new).send().await?;
+            eprintln!(
+                "The token `{name}` expires {}, and is not shown again. Set SHOAL_HOST={}, and SHOAL_TOKEN to:",
+                identities::expiry(made.expires_at.as_deref()),
+                made.host
+            );
+            print(&(made.token + "\n"))
+        }
+        TokenCommand::Ls(table) => {
+            let all = client.v1(&TOKENS, &[]).send().await?;
+            print(&identities::tokens(&all, &style(&table, "Name"))?)
+        }
+        TokenCommand::Rm { names } => {
+            for_each(&names, async |name| {
+                client.v1(&REMOVE_TOKEN, &[name]).send().await?;
+                print(&format!("{name}\n"))
+            })
+            .await
+        }
+    }
+}
+
+pub(super) async fn whoami(client: &Client, format: &FormatArgs) -> Result<()> {
+    let me = client.v1(&WHOAMI, &[]).send().await?;
+    match format.format.as_deref() {
+        None => print(&identities::caller(&me)),
+        Some("json") => print(&(serde_json::to_string(&me).map_err(protocol)? + "\n")),
+        Some(_) => print_objects(&[me], format),
+    }
+}
+
+async fn invite(client: &Client, args: InviteArgs) -> Result<()> {
+    let InviteArgs { name, grant, expires, valid } = args;
+    let GrantArgs { role, stacks, hosts, ports } = &grant;
+    let is_new = role.is_some() || [stacks, hosts, ports].iter().any(|list| !list.is_empty());
+    let new = NewInvitation {
+        grants: if is_new { vec![required_grant(grant)?] } else { Vec::new() },
+        expires_seconds: seconds("--expires", expires.as_deref())?,
+        valid_seconds: seconds("--valid", valid.as_deref())?,
+    };
+    let made = client.v1(&INVITE, &[&name]).body(&new).send().await?;
+    eprintln!(
+        "Send this link to `{name}` privately, for `shoal user login LINK`. It works once, and expires {}:",
+        identities::expiry(made.expires_at.as_deref())
+    );
+    print(&(made.link + "\n"))
+}
+
+/// The grant that the flags describe.
+pub(super) fn required_grant(GrantArgs { role, stacks, hosts, ports }: GrantArgs) -> Result<Grant> {
+    let missing =
+        || CliError::Usage("a grant needs `--role`: viewer, deployer or admin".to_owned());
+    Ok(Grant { role: role.ok_or_else(missing)?, stacks, hosts, ports })
+}
+
+fn seconds(flag: &str, text: Option<&str>) -> Result<Option<u64>> {
+    text.map(|text| Ok(parse::lifetime(flag, text)?.as_secs())).transpose()
+}
+
+fn show_grants(identity: &Identity) -> Result<()> {
+    print(&format!("{}: {}\n", identity.name, identities::grants(&identity.grants, "; ")))
+}
+
+fn style<'a>(args: &'a TableArgs, id: &'static str) -> ListStyle<'a> {
+    ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some(id) }
+}
+
+/// For a cluster that has gone back to an earlier state, in which somebody may have access who had lost it.
+pub(super) async fn warn_of_old_logins(client: &Client) {
+    let mut names = Vec::new();
+    for list in [&USERS, &TOKENS] {
+        match retry(client, || client.v1(list, &[]).send()).await {
+            Ok(all) => names.extend(all.into_iter().map(|found| found.name)),
+            // A cluster of an older version has no users.
+            Err(error)
+                if error.is_not_found() || error.code() == Some(ErrorCode::FailedPrecondition) => {}
+            Err(_) => names.push("(the list could not be read)".to_owned()),
+        }
+    }
+    if !names.is_empty() {
+        eprintln!(
+            "WARNING: users, tokens and grants are as they were in the restored state, so whatever was \
+             removed since then works again: {}\nCheck `shoal user ls` and `shoal token ls`. `shoal \
+             access close` keeps everybody out meanwhile.",
+            names.join(", ")
+        );
+    }
+}

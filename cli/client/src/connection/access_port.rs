@@ -1,0 +1,152 @@
+//! TLS towards a cluster's access port, and the token that requests carry there.
+//!
+//! *Invariant:* a token or a certificate is shown only to a server whose chain ends in the pinned root.
+
+use super::tls::{self, TlsFiles};
+use crate::error::{CliError, Result};
+use hyper::header::HeaderValue;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use sha2::{Digest as _, Sha256};
+use shoal_transport::login_text::pin_of_token;
+use std::sync::Arc;
+
+/// The variable that holds a token.
+pub(crate) const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
+
+/// How a client recognises an access port, and logs in there.
+#[derive(Clone)]
+pub(crate) enum PortAccess {
+    /// Without a login, at a name for which this computer's own authorities vouch.
+    Public,
+    /// By this pin, with the endpoint's certificate if it has one.
+    Pinned(String),
+    /// With this token, and by the pin in it.
+    Token(String),
+}
+
+impl PortAccess {
+    pub(crate) fn pin(&self) -> Result<Option<&str>> {
+        match self {
+            Self::Public => Ok(None),
+            Self::Pinned(pin) => Ok(Some(pin.as_str())),
+            Self::Token(token) => pin_of_token(token).map(Some).ok_or_else(malformed),
+        }
+    }
+
+    /// The value of `Authorization`.
+    pub(super) fn bearer(&self) -> Result<Option<HeaderValue>> {
+        let Self::Token(token) = self else { return Ok(None) };
+        let mut value =
+            HeaderValue::try_from(format!("Bearer {token}")).ok().ok_or_else(malformed)?;
+        value.set_sensitive(true);
+        Ok(Some(value))
+    }
+
+    pub(super) fn config(&self, files: Option<&TlsFiles>) -> Result<ClientConfig> {
+        let (builder, algorithms) = tls::builder();
+        let Some(pin) = self.pin()? else {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            return Ok(builder.with_root_certificates(roots).with_no_client_auth());
+        };
+        let verifier = Arc::new(PinnedRoot { pin: pin.to_owned(), algorithms });
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        match (self, files) {
+            (Self::Pinned(_), Some(files)) => files.with_certificate(builder),
+            _ => Ok(builder.with_no_client_auth()),
+        }
+    }
+}
+
+fn malformed() -> CliError {
+    CliError::Refused(format!(
+        "this is not a whole token: `{TOKEN_VARIABLE}` takes the line that `shoal token create` has \
+         printed, which begins with `shoal_`"
+    ))
+}
+
+/// Trusts the last certificate of the server's chain if its SHA-256 is the pin, and verifies the first one with it.
+#[derive(Debug)]
+struct PinnedRoot {
+    pin: String,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+type Verdict<T> = std::result::Result<T, rustls::Error>;
+
+impl ServerCertVerifier for PinnedRoot {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer,
+        chain: &[CertificateDer],
+        name: &ServerName,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Verdict<ServerCertVerified> {
+        let is_pinned = |root: &&CertificateDer| hex::encode(Sha256::digest(&root[..])) == self.pin;
+        let Some(root) = chain.last().filter(is_pinned) else {
+            let reason = "the server is not the cluster that this login is for; if its root was \
+                          replaced, ask an admin for a new invitation or token";
+            return Err(rustls::Error::General(reason.to_owned()));
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add(root.clone())?;
+        let leaf = ParsedCertificate::try_from(leaf)?;
+        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], now, self.algorithms.all)?;
+        verify_server_name(&leaf, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer,
+        signature: &DigitallySignedStruct,
+    ) -> Verdict<HandshakeSignatureValid> {
+        verify_tls12_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer,
+        signature: &DigitallySignedStruct,
+    ) -> Verdict<HandshakeSignatureValid> {
+        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::Timestamp;
+    use shoal_model::access::port::SERVER_NAME;
+    use shoal_transport::ca::site::{issue_for, port_root};
+
+    #[test]
+    fn pinned_root_must_have_signed_the_server() {
+        let now = Timestamp::from(std::time::SystemTime::now());
+        let [ours, theirs] = [now; 2].map(|now| port_root(now).unwrap());
+        let pin = hex::encode(Sha256::digest(&ours.certificate_der));
+        let verifier = PinnedRoot { pin, algorithms: tls::builder().1 };
+        let is_trusted = |signer, shown: &[u8]| {
+            let mut issued = issue_for(signer, &[SERVER_NAME], &[], now).unwrap();
+            let leaf = CertificateDer::from(issued.chain_der.remove(0));
+            let chain = [CertificateDer::from(shown.to_vec())];
+            let name = ServerName::try_from(SERVER_NAME).unwrap();
+            verifier.verify_server_cert(&leaf, &chain, &name, &[], UnixTime::now()).is_ok()
+        };
+        assert!(is_trusted(&ours, &ours.certificate_der));
+        assert!(!is_trusted(&theirs, &theirs.certificate_der));
+        assert!(!is_trusted(&theirs, &ours.certificate_der));
+    }
+}

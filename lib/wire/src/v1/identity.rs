@@ -1,0 +1,230 @@
+//! Users, tokens, their grants and their logins. See docs/reference/identities.md.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::{objects, words};
+use std::collections::BTreeMap;
+
+pub const USERS: Endpoint<Vec<Identity>> =
+    Endpoint::new(Method::Get, "/users", "Lists all identities but the tokens, by name.");
+
+pub const USER: Endpoint<Identity> =
+    Endpoint::new(Method::Get, "/users/{name}", "Shows an identity of any kind.");
+
+pub const INVITE: Endpoint<Invitation, (), NewInvitation> = Endpoint::new(
+    Method::Post,
+    "/users/{name}/invitation",
+    "Makes a single-use link. With grants it creates the user, and without it replaces the user's last link.",
+)
+.status(201);
+
+pub const GRANT: Endpoint<Identity, (), Grant> =
+    Endpoint::new(Method::Post, "/users/{name}/grant", "Gives an identity of any kind a grant.");
+
+pub const REVOKE: Endpoint<Identity, (), Revocation> = Endpoint::new(
+    Method::Post,
+    "/users/{name}/revoke",
+    "Takes grants, or parts of them, from an identity of any kind.",
+);
+
+pub const REMOVE_USER: Endpoint<(), RemoveUserQuery> = Endpoint::new(
+    Method::Delete,
+    "/users/{name}",
+    "Removes an identity of any kind with all its logins, or only one login.",
+);
+
+pub const TOKENS: Endpoint<Vec<Identity>> =
+    Endpoint::new(Method::Get, "/access-tokens", "Lists the tokens by name, without their texts.");
+
+pub const CREATE_TOKEN: Endpoint<CreatedToken, (), NewToken> = Endpoint::new(
+    Method::Post,
+    "/access-tokens/{name}",
+    "Creates a token. No other answer has its text.",
+)
+.status(201);
+
+pub const REMOVE_TOKEN: Endpoint =
+    Endpoint::new(Method::Delete, "/access-tokens/{name}", "Removes a token.");
+
+pub const WHOAMI: Endpoint<Whoami> =
+    Endpoint::new(Method::Get, "/whoami", "Shows who the caller is, and its grants.");
+
+pub const LOG_OUT: Endpoint =
+    Endpoint::new(Method::Post, "/logout", "Ends the certificate or session of the caller.");
+
+pub const REDEEM_INVITATION: Endpoint<Whoami, (), Redemption> = Endpoint::new(
+    Method::Post,
+    "/login/invitation",
+    "Trades an invitation for the right to log in with a certificate. The same trade may be repeated.",
+);
+
+pub const BROWSER_LINK: Endpoint<BrowserLink> = Endpoint::new(
+    Method::Post,
+    "/browser-links",
+    "Makes a link that logs one browser in as the caller, within two minutes.",
+)
+.status(201);
+
+pub const REDEEM_LINK: Endpoint<Session, (), LinkCode> = Endpoint::new(
+    Method::Post,
+    "/login/link",
+    "Trades the code of a browser's link for a session of at most twelve hours.",
+);
+
+words! {
+    /// A `viewer` sees state and logs. A `deployer` changes and enters its stacks. An `admin` is root.
+    pub enum Role {
+        Viewer = "viewer",
+        Deployer = "deployer",
+        Admin = "admin",
+    }
+
+    /// A `person` logs in with invitations, and `oidc` stands for those whom a provider vouches for.
+    pub enum IdentityKind {
+        Person = "person",
+        Token = "token",
+        Oidc = "oidc",
+    }
+
+    /// An `invitation` and a `link` have not been used yet.
+    pub enum LoginKind {
+        Certificate = "certificate",
+        Token = "token",
+        Session = "session",
+        Invitation = "invitation",
+        Link = "link",
+    }
+}
+
+objects! {
+    /// A role in some stacks.
+    pub struct Grant {
+        role: Role,
+        /// Names, or prefixes that end in `*`. An admin has none.
+        stacks: Vec<String>,
+        /// The host names that the stacks' routes may claim. `*.example.com` stands for all names below that domain.
+        hosts: Vec<String>,
+        /// The ports that the stacks may publish, such as `8080`, `9000-9100` or `53/udp`.
+        ports: Vec<String>,
+    }
+
+    /// What to take from the grants that have this role and name these stacks. With hosts or ports it takes only those.
+    pub struct Revocation {
+        /// Null stands for any role.
+        role: Option<Role>,
+        /// None stand for any stacks.
+        stacks: Vec<String>,
+        hosts: Vec<String>,
+        ports: Vec<String>,
+    }
+
+    /// A user or a token.
+    pub struct Identity {
+        name: String,
+        kind: IdentityKind,
+        grants: Vec<Grant>,
+        created_at: String,
+        expires_at: Option<String>,
+        /// Its credentials that have not expired, the oldest first.
+        logins: Vec<Login>,
+    }
+    omitempty {
+        /// For the kind `oidc`: what the provider's token must say.
+        claims: BTreeMap<String, String>,
+    }
+
+    /// One credential of an identity.
+    pub struct Login {
+        #[serde(rename = "ID")]
+        id: String,
+        kind: LoginKind,
+        created_at: String,
+        expires_at: Option<String>,
+        /// Who it is, as the provider says.
+        subject: Option<String>,
+        /// The computer that has the certificate, as its client says.
+        device: Option<String>,
+    }
+
+    /// An invitation to make.
+    pub struct NewInvitation {
+        /// Those of a new user. None for a user that exists.
+        grants: Vec<Grant>,
+        /// When a new user expires. The default is never.
+        expires_seconds: Option<u64>,
+        /// How long the link works. The default is a day, and the most is seven.
+        valid_seconds: Option<u64>,
+    }
+
+    /// An invitation that was made.
+    pub struct Invitation {
+        /// For `shoal user login`. No other answer has it.
+        link: String,
+        expires_at: Option<String>,
+    }
+
+    /// A token to create.
+    pub struct NewToken {
+        grants: Vec<Grant>,
+        /// The default is 90 days, and the most is 366.
+        expires_seconds: Option<u64>,
+    }
+
+    /// A token that was created.
+    pub struct CreatedToken {
+        /// For `SHOAL_TOKEN`, or for the header `Authorization: Bearer`.
+        token: String,
+        /// For `SHOAL_HOST`.
+        host: String,
+        expires_at: Option<String>,
+    }
+
+    /// The caller.
+    pub struct Whoami {
+        name: String,
+        /// Whether the caller may do everything.
+        admin: bool,
+        grants: Vec<Grant>,
+        /// Null on a daemon's own sockets, where everybody is root.
+        login: Option<LoginKind>,
+        /// Who it is, as the provider says.
+        subject: Option<String>,
+        expires_at: Option<String>,
+    }
+
+    /// An invitation, and what it is traded for.
+    pub struct Redemption {
+        /// The last part of the link.
+        invitation: String,
+        /// The client's own certificate, as DER in Base64. It may be signed by its own key.
+        certificate: String,
+        /// The name of the computer, for admins.
+        device: String,
+    }
+
+    /// A link for a browser.
+    pub struct BrowserLink {
+        #[serde(rename = "URL")]
+        url: String,
+    }
+
+    /// What follows `#code=` in a browser's link.
+    pub struct LinkCode {
+        code: String,
+    }
+
+    /// A browser's login.
+    pub struct Session {
+        /// For the header `Authorization: Bearer`.
+        token: String,
+        name: String,
+        expires_at: Option<String>,
+    }
+
+    /// What to remove.
+    #[serde(deny_unknown_fields)]
+    pub struct RemoveUserQuery {
+        /// Only the login with this id.
+        #[serde(rename = "login")]
+        login: Option<String>,
+    }
+}
