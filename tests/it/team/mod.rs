@@ -1,6 +1,7 @@
 //! A team: people and jobs with less than root, the port through which they come, and the record of what they do.
 
 mod audit;
+mod identities;
 mod images;
 mod port;
 mod previews;
