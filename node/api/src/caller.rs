@@ -174,7 +174,8 @@ impl Caller {
     /// The caller as the managers know it. A stranger is refused, because an actor without a credential is root.
     pub(crate) fn actor(&self) -> ApiResult<Actor> {
         self.require_audience(Audience::LoggedIn)?;
-        let name = self.login.as_ref().map_or_else(|| self.name.to_string(), |login| login.actor().name);
+        let name =
+            self.login.as_ref().map_or_else(|| self.name.to_string(), |login| login.actor().name);
         Ok(Actor { name, credential: self.credential })
     }
 
