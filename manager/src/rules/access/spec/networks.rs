@@ -1,8 +1,9 @@
 //! Networks, and the names that a service answers to in them.
 
 use super::check::Check;
+use ipnet::IpNet;
 use shoal_model::access::allowance::Allowed;
-use shoal_model::network::{LocalAttachment, NetworkAttachment};
+use shoal_model::network::{IpamConfig, LocalAttachment, NetworkAttachment};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::StackNetwork;
 use shoal_model::{Labels, NetworkId, NetworkSpec, ServiceSpec, TaskSpec};
@@ -147,9 +148,20 @@ impl Check<'_> {
         self.admins_only(*ingress, "Ingress", "create the network of published ports");
         let is_new = local.is_some() && has.is_none_or(|has| has.local != *local);
         self.admins_only(is_new, "Driver", "create a network of the nodes: use `overlay`");
-        let is_new = !ipam.is_empty() && has.is_none_or(|has| has.ipam != *ipam);
-        self.admins_only(is_new, "IPAM.Config", "choose a subnet: leave it out");
+        let is_new = has.is_none_or(|has| has.ipam != *ipam);
+        let is_odd = is_new && !ipam.iter().all(|config| self.is_from_pools(config));
+        let what = "choose a subnet outside of the cluster's pools, or a larger one than usual: leave it out";
+        self.admins_only(is_odd, "IPAM.Config", what);
         self.network_options(options, has.map(|has| &has.options));
+    }
+
+    /// Whether the cluster could have chosen this subnet itself. Any other may hide addresses that the nodes need.
+    fn is_from_pools(&self, config: &IpamConfig) -> bool {
+        // The allocator keeps the gateway and the range within the subnet.
+        let IpamConfig { subnet, gateway: _, ip_range: _ } = config;
+        let (IpNet::V4(subnet), Some(cluster)) = (subnet, self.state.cluster()) else { return false };
+        subnet.prefix_len() >= cluster.spec.subnet_prefix_len
+            && cluster.spec.address_pools.iter().any(|pool| pool.contains(subnet))
     }
 
     fn network_options(&mut self, options: &Labels, has: Option<&Labels>) {
