@@ -6,4 +6,5 @@ mod images;
 mod port;
 mod previews;
 mod routes;
+mod specs;
 mod story;

@@ -22,6 +22,8 @@ mod ports;
 mod routes;
 mod secrets;
 mod service;
+#[cfg(test)]
+mod tests;
 mod version;
 mod volumes;
 

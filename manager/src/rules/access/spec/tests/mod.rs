@@ -1,0 +1,7 @@
+//! A deployer of `shop*` attacks the nodes, and the stack `bank`.
+
+mod claims;
+mod fixture;
+mod lock;
+mod nodes;
+mod stacks;
