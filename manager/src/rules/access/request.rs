@@ -77,7 +77,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::AbortStack(request) => stacks::steer(sight, &request.0),
         Is::RemoveStack(request) => stacks::open(sight, &request.0),
 
-        Is::RemoveVolume(request) => volumes::open(sight, request.id).map(drop),
+        Is::RemoveVolume(request) => volumes::remove(sight, request.id),
         Is::CancelVolumeOperation(request) => volumes::open(sight, request.0).map(drop),
         Is::AcknowledgeFailover(request) => volumes::open(sight, request.0).map(drop),
         Is::BackUpVolume(request) => volumes::open(sight, request.volume_id).map(drop),

@@ -9,7 +9,7 @@ use shoal_model::access::Role;
 use shoal_model::control::request::{ReplaceVolumeData, RestoreVolumes};
 use shoal_model::volume::restore::{Goal, NamedVolume};
 use shoal_model::volume::status::BackupChoice;
-use shoal_model::volume::{Repository, Source, VolumePolicy};
+use shoal_model::volume::{Repository, Source, VolumePolicy, sharing};
 use shoal_model::{NodeId, Volume, VolumeId, is_named_after};
 
 /// Checks that the caller may change a volume, and returns it with its stack.
@@ -18,6 +18,15 @@ pub(super) fn open(sight: Sight<'_>, id: VolumeId) -> Result<(&Volume, &str), Fa
     let stack = sight.open(volume.stack())?;
     refuse_shared(sight, volume, stack)?;
     Ok((volume, stack))
+}
+
+/// The node may keep a volume that the cluster forgets. A later mount would then get its driver and options unchecked.
+pub(super) fn remove(sight: Sight<'_>, id: VolumeId) -> Result<(), Failure> {
+    let (volume, _) = open(sight, id)?;
+    if sharing::is_local_driver(&volume.driver) && volume.options.is_empty() {
+        return Ok(());
+    }
+    Err(needs_admin(format_args!("volume `{}` has a driver or options", volume.name)))
 }
 
 /// An operation stops the tasks that mount the volume, and the commands of its policy run in them.

@@ -159,7 +159,9 @@ impl Check<'_> {
     fn is_from_pools(&self, config: &IpamConfig) -> bool {
         // The allocator keeps the gateway and the range within the subnet.
         let IpamConfig { subnet, gateway: _, ip_range: _ } = config;
-        let (IpNet::V4(subnet), Some(cluster)) = (subnet, self.state.cluster()) else { return false };
+        let (IpNet::V4(subnet), Some(cluster)) = (subnet, self.state.cluster()) else {
+            return false;
+        };
         subnet.prefix_len() >= cluster.spec.subnet_prefix_len
             && cluster.spec.address_pools.iter().any(|pool| pool.contains(subnet))
     }

@@ -33,7 +33,8 @@ fn a_route_needs_a_granted_host_that_no_other_stack_uses() {
     fixture.passes(routed("shop.example.com/a"));
     fixture.passes(routed("*.shop.example.com"));
     for key in ["bank.test", "example.com", "*.com"] {
-        fixture.refuses("shoal user grant anna --role deployer --stack shop --hostname", routed(key));
+        fixture
+            .refuses("shoal user grant anna --role deployer --stack shop --hostname", routed(key));
     }
     let mut site = of_bank("site");
     routed("bank.example.com")(&mut site);
@@ -52,7 +53,10 @@ fn a_stack_keeps_exactly_the_routes_and_ports_that_an_admin_has_given_it() {
     fixture.add_service(&web(given));
     fixture.passes(given);
     fixture.refuses("--hostname company.test", routed("company.test"));
-    fixture.refuses("--port 9000", publishing(PortConfig { mode: PublishMode::Ingress, ..port(9000) }));
+    fixture.refuses(
+        "--port 9000",
+        publishing(PortConfig { mode: PublishMode::Ingress, ..port(9000) }),
+    );
     fixture.refuses("no published number", |spec| spec.endpoint.ports = vec![port(0), port(0)]);
 }
 
@@ -62,10 +66,14 @@ fn a_route_uses_nothing_of_another_stack() {
     let name = || "bank_key".to_owned();
     fixture.passes(guarded(|route| route.basic_auth = Some("shop_key".to_owned())));
     fixture.refuses("--secret bank_key", guarded(|route| route.basic_auth = Some(name())));
-    fixture.refuses("--config bank_key", guarded(|route| route.options.stopped_page = Some(name())));
+    fixture
+        .refuses("--config bank_key", guarded(|route| route.options.stopped_page = Some(name())));
     let pages = ErrorPages { statuses: Vec::new(), source: PageSource::Config(name()) };
     fixture.refuses("--config bank_key", guarded(|route| route.options.error_pages = Some(pages)));
-    fixture.refuses("Traefik", guarded(|route| route.options.labels.auth_stack = Some("bank".to_owned())));
+    fixture.refuses(
+        "Traefik",
+        guarded(|route| route.options.labels.auth_stack = Some("bank".to_owned())),
+    );
 
     let asking = |service: &str| {
         let (service, path) = (service.to_owned(), "/".to_owned());
@@ -78,7 +86,11 @@ fn a_route_uses_nothing_of_another_stack() {
     fixture.add_service(&web(|spec| spec.name = "shop_bank_db".to_owned()));
     fixture.refuses("--forward-auth bank_db", asking("bank_db"));
     fixture.refuses("--forward-auth bank_later", asking("bank_later"));
-    fixture.add_service(&ServiceSpec { name: "auth".to_owned(), labels: labels(&[]), ..of_bank("x") });
+    fixture.add_service(&ServiceSpec {
+        name: "auth".to_owned(),
+        labels: labels(&[]),
+        ..of_bank("x")
+    });
     fixture.refuses("--forward-auth auth", asking("auth"));
     fixture.allow(Allowed::ForwardAuth("auth".to_owned()));
     fixture.passes(asking("auth"));
@@ -90,7 +102,8 @@ fn traefiks_labels_can_only_be_kept_or_removed() {
     let rule = |host: &str| labels(&[("Traefik.http.routers.a.rule", &format!("Host(`{host}`)"))]);
     fixture.passes(|spec| spec.labels.extend(labels(&[("traefik.enable", "false")])));
     fixture.refuses("Traefik's labels", |spec| spec.labels.extend(rule("shop.test")));
-    fixture.refuses("Traefik's labels", |spec| spec.task.container.labels.extend(rule("shop.test")));
+    fixture
+        .refuses("Traefik's labels", |spec| spec.task.container.labels.extend(rule("shop.test")));
     fixture.add_service(&web(|spec| spec.labels.extend(rule("shop.test"))));
     fixture.passes(|spec| spec.labels.extend(rule("shop.test")));
     fixture.passes(|_| {});
@@ -112,5 +125,8 @@ fn a_port_needs_a_grant_in_every_mode() {
         fixture.refuses("the nodes use port 2377", number(2377));
         fixture.refuses("another stack has port 5432", number(5432));
     }
-    fixture.refuses("--port 8080/udp", publishing(PortConfig { protocol: Protocol::Udp, ..port(8080) }));
+    fixture.refuses(
+        "--port 8080/udp",
+        publishing(PortConfig { protocol: Protocol::Udp, ..port(8080) }),
+    );
 }

@@ -15,8 +15,8 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::{
-    ClusterSpec, Labels, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, SecretId, ServiceId,
-    ServiceSpec, Timestamp, Volume, VolumeId, level, testing,
+    ClusterSpec, Labels, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, SecretId,
+    ServiceId, ServiceSpec, Timestamp, Volume, VolumeId, level, testing,
 };
 
 pub(super) const SHOP_NETWORK: NetworkId = NetworkId::from_bits(1);
@@ -154,7 +154,11 @@ pub(super) fn of_bank(name: &str) -> ServiceSpec {
 }
 
 fn service_spec(stack: &str, name: &str, network_id: NetworkId) -> ServiceSpec {
-    let mut spec = ServiceSpec { name: format!("{stack}_{name}"), labels: of_stack(stack), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name: format!("{stack}_{name}"),
+        labels: of_stack(stack),
+        ..ServiceSpec::default()
+    };
     spec.task.container.image = "postgres:17".to_owned();
     spec.task.container.labels = of_stack(stack);
     spec.task.networks = vec![NetworkAttachment { network_id, aliases: vec![name.to_owned()] }];
@@ -162,7 +166,11 @@ fn service_spec(stack: &str, name: &str, network_id: NetworkId) -> ServiceSpec {
 }
 
 pub(super) fn network_spec(stack: &str, name: &str) -> NetworkSpec {
-    NetworkSpec { name: format!("{stack}_{name}"), labels: of_stack(stack), ..NetworkSpec::default() }
+    NetworkSpec {
+        name: format!("{stack}_{name}"),
+        labels: of_stack(stack),
+        ..NetworkSpec::default()
+    }
 }
 
 pub(super) fn secret_spec(stack: &str, name: &str) -> SecretSpec {
@@ -203,7 +211,12 @@ pub(super) fn volume(name: &str) -> MountKind {
     volume_with(name, "", &[], &[])
 }
 
-pub(super) fn volume_with(name: &str, driver: &str, options: &[(&str, &str)], marks: &[(&str, &str)]) -> MountKind {
+pub(super) fn volume_with(
+    name: &str,
+    driver: &str,
+    options: &[(&str, &str)],
+    marks: &[(&str, &str)],
+) -> MountKind {
     MountKind::Volume {
         name: name.to_owned(),
         driver: driver.to_owned(),

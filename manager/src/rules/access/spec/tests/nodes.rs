@@ -1,7 +1,8 @@
 //! The ways to root on a node.
 
 use super::fixture::{
-    Fixture, SHOP_NETWORK, bind, has, labels, mount, mounting, network_spec, volume, volume_with, words,
+    Fixture, SHOP_NETWORK, bind, has, labels, mount, mounting, network_spec, volume, volume_with,
+    words,
 };
 use shoal_model::access::allowance::Allowed;
 use shoal_model::mount::{ImageMount, Submounts};
@@ -20,14 +21,16 @@ fn a_hardened_database_passes() {
     let fixture = Fixture::new();
     fixture.passes(|spec| {
         mount(spec, volume("shop_data")).options.subpath = "pg".to_owned();
-        spec.task.log_driver = Some(LogDriver { name: "local".to_owned(), options: labels(&[("max-size", "5m")]) });
+        spec.task.log_driver =
+            Some(LogDriver { name: "local".to_owned(), options: labels(&[("max-size", "5m")]) });
         spec.task.placement.constraints = words("node.role==worker");
         let container = &mut spec.task.container;
         container.secrets = vec![fixture.secret_ref("shop_key")];
         container.cap_drop = words("ALL");
         container.cap_add = words("chown CAP_SETUID SETGID");
         container.no_new_privileges = true;
-        container.healthcheck = Some(Healthcheck { test: words("CMD pg_isready"), ..Healthcheck::default() });
+        container.healthcheck =
+            Some(Healthcheck { test: words("CMD pg_isready"), ..Healthcheck::default() });
         container.sysctls = labels(&[("net.core.somaxconn", "1024")]);
         container.ulimits = ulimit("nofile");
         container.shm_size_bytes = 256 << 20;
@@ -45,7 +48,14 @@ fn no_privilege_passes() {
     for name in ["ALL", "cap_all", "sys_admin", "CAP_NET_ADMIN", "DAC_READ_SEARCH", "FUTURE"] {
         refuses("CapabilityAdd", &|spec| spec.cap_add = words(name));
     }
-    for option in ["seccomp=unconfined", "seccomp={}", "apparmor=unconfined", "systempaths=unconfined", "writable-cgroups", "no-new-privileges=false"] {
+    for option in [
+        "seccomp=unconfined",
+        "seccomp={}",
+        "apparmor=unconfined",
+        "systempaths=unconfined",
+        "writable-cgroups",
+        "no-new-privileges=false",
+    ] {
         refuses("Privileges", &|spec| spec.security_options = words(option));
     }
     for key in ["net.ipv4.ip_forward", "kernel.core_pattern", "net/core/somaxconn/../x"] {
@@ -58,7 +68,9 @@ fn no_privilege_passes() {
     refuses("OomScoreAdj", &|spec| spec.oom_score_adj = -1);
     refuses("Shoal.CpuShares", &|spec| spec.cpu_shares = 2_048);
     refuses("Shoal.CloudMetadata", &|spec| spec.cloud_metadata = true);
-    fixture.refuses("generic resources", |spec| spec.task.generic_resources = [("gpu".to_owned(), 1)].into());
+    fixture.refuses("generic resources", |spec| {
+        spec.task.generic_resources = [("gpu".to_owned(), 1)].into()
+    });
 }
 
 #[test]
@@ -81,11 +93,21 @@ fn an_allowed_bind_is_exact() {
     fixture.allow(Allowed::Bind { path: "/srv/shop".to_owned(), read_only: false });
     fixture.passes(mounting(bind("/srv//shop/")));
     fixture.passes(|spec| mount(spec, bind("/srv/shop")).read_only = true);
-    for source in ["/", "/srv", "/srv/shop2", "/srv/shop/link", "/srv/shop/link/..", "/srv/shop/{{index .Service.Labels \"x\"}}"] {
+    for source in [
+        "/",
+        "/srv",
+        "/srv/shop2",
+        "/srv/shop/link",
+        "/srv/shop/link/..",
+        "/srv/shop/{{index .Service.Labels \"x\"}}",
+    ] {
         fixture.refuses("`Mounts`", mounting(bind(source)));
     }
-    fixture.refuses("subpath", |spec| mount(spec, bind("/srv/shop")).options.subpath = "link".to_owned());
-    let shared = MountKind::Bind { source: "/srv/shop".to_owned(), propagation: "rshared".to_owned() };
+    fixture.refuses("subpath", |spec| {
+        mount(spec, bind("/srv/shop")).options.subpath = "link".to_owned()
+    });
+    let shared =
+        MountKind::Bind { source: "/srv/shop".to_owned(), propagation: "rshared".to_owned() };
     fixture.refuses("propagation", mounting(shared));
 }
 
@@ -146,7 +168,8 @@ fn no_task_is_in_a_network_of_its_node() {
     }
     fixture.refuses("without a network", |spec| spec.task.networks.clear());
     let options = labels(&[(ENDPOINT_SYSCTLS, "net.ipv4.conf.IFNAME.forwarding=1")]);
-    fixture.refuses("interface", |spec| spec.task.network_options = [(SHOP_NETWORK, options)].into());
+    fixture
+        .refuses("interface", |spec| spec.task.network_options = [(SHOP_NETWORK, options)].into());
 }
 
 #[test]
@@ -157,7 +180,9 @@ fn a_network_is_an_overlay_from_the_pools() {
         change(&mut spec);
         fixture.ask(|check| check.network(NetworkId::from_bits(9), &spec))
     };
-    let ipam = |subnet: &str| vec![IpamConfig { subnet: subnet.parse().unwrap(), gateway: None, ip_range: None }];
+    let ipam = |subnet: &str| {
+        vec![IpamConfig { subnet: subnet.parse().unwrap(), gateway: None, ip_range: None }]
+    };
     assert_eq!(ask(&|spec| spec.internal = true), "");
     assert_eq!(ask(&|spec| spec.ipam = ipam("10.9.0.0/24")), "");
     for subnet in ["10.128.0.0/9", "8.8.8.0/24", "192.168.1.0/24", "2001:db8::/64"] {

@@ -1,7 +1,8 @@
 //! The ways to the data of another stack.
 
 use super::fixture::{
-    BANK_NETWORK, Fixture, has, labels, mount, mounting, network_spec, of_bank, of_stack, secret_spec, volume, volume_with, web,
+    BANK_NETWORK, Fixture, has, labels, mount, mounting, network_spec, of_bank, of_stack,
+    secret_spec, volume, volume_with, web,
 };
 use shoal_model::access::allowance::Allowed;
 use shoal_model::command::{Object, StoreAction};
@@ -44,7 +45,11 @@ fn deploy(fixture: &Fixture, contents: Vec<Content>) -> String {
 
 fn in_network(id: NetworkId) -> Content {
     let spec = web(|spec| spec.task.networks[0].network_id = id);
-    Content::Service(Box::new(StackService { spec, keeps_replicas: false, dependencies: Vec::new() }))
+    Content::Service(Box::new(StackService {
+        spec,
+        keeps_replicas: false,
+        dependencies: Vec::new(),
+    }))
 }
 
 #[test]
@@ -63,7 +68,9 @@ fn names_and_labels_stay_in_the_stack() {
         fixture.refuses("set the label", |spec| spec.labels.extend(label()));
         fixture.refuses("set the label", |spec| spec.task.container.labels.extend(label()));
     }
-    fixture.passes(|spec| spec.labels.extend(labels(&[("com.docker.stack.image", "a"), ("team", "b")])));
+    fixture.passes(|spec| {
+        spec.labels.extend(labels(&[("com.docker.stack.image", "a"), ("team", "b")]))
+    });
 }
 
 #[test]
@@ -103,10 +110,15 @@ fn no_volume_of_another_stack_is_mounted() {
 fn no_secret_of_another_stack_is_read_by_name_or_id() {
     let mut fixture = Fixture::new();
     let foreign = fixture.secret_ref("bank_key");
-    let using = |used: SecretRef| move |spec: &mut ServiceSpec| spec.task.container.secrets = vec![used];
+    let using =
+        |used: SecretRef| move |spec: &mut ServiceSpec| spec.task.container.secrets = vec![used];
     fixture.refuses("shoal stack allow shop --secret bank_key", using(foreign.clone()));
-    fixture.refuses("is not the id of", using(SecretRef { id: foreign.id, ..fixture.secret_ref("shop_key") }));
-    let by_name = |name: &str| fixture.ask_web(using(SecretRef::variable("A".to_owned(), name.to_owned())));
+    fixture.refuses(
+        "is not the id of",
+        using(SecretRef { id: foreign.id, ..fixture.secret_ref("shop_key") }),
+    );
+    let by_name =
+        |name: &str| fixture.ask_web(using(SecretRef::variable("A".to_owned(), name.to_owned())));
     assert_eq!(by_name("bank_key").replace("bank_key", "bank_none"), by_name("bank_none"));
     fixture.allow(Allowed::Secret("bank_key".to_owned()));
     fixture.passes(using(foreign));
@@ -116,7 +128,8 @@ fn no_secret_of_another_stack_is_read_by_name_or_id() {
 #[test]
 fn a_version_copies_no_secret_of_another_stack() {
     let fixture = Fixture::new();
-    let declare = |spec, data| deploy(&fixture, vec![Content::Secret(Box::new(StackSecret { spec, data }))]);
+    let declare =
+        |spec, data| deploy(&fixture, vec![Content::Secret(Box::new(StackSecret { spec, data }))]);
     let written = |id: SecretId| SecretData::Written { id, revision: 1 };
     assert_eq!(declare(secret_spec("shop", "key"), written(fixture.secret_ref("shop_key").id)), "");
     let stolen = written(fixture.secret_ref("bank_key").id);
@@ -152,11 +165,14 @@ fn a_foreign_network_is_refused_like_an_unknown_one() {
     has(&ask(BANK_NETWORK), "the stack has no network `ID`");
     assert_eq!(ask(BANK_NETWORK), ask(unknown));
 
-    let declare = |id, spec, is_external| Content::Network(Box::new(StackNetwork { id, spec, is_external }));
+    let declare =
+        |id, spec, is_external| Content::Network(Box::new(StackNetwork { id, spec, is_external }));
     let own = |id| vec![in_network(id), declare(id, network_spec("shop", "new"), false)];
     assert_eq!(deploy(&fixture, own(unknown)), "");
     has(&deploy(&fixture, own(BANK_NETWORK)), "the stack has no network");
-    let bank = |is_external| vec![declare(unknown, network_spec("bank", "default"), is_external), in_network(unknown)];
+    let bank = |is_external| {
+        vec![declare(unknown, network_spec("bank", "default"), is_external), in_network(unknown)]
+    };
     has(&deploy(&fixture, bank(false)), "must begin with `shop_`");
     has(&deploy(&fixture, bank(true)), "--network bank_default");
     fixture.allow(Allowed::Network("bank_default".to_owned()));
@@ -207,7 +223,12 @@ fn backups_go_only_where_an_admin_has_allowed_them() {
     fixture.passes(to(location, "shop_key"));
     fixture.passes(to(location, "backup"));
     fixture.refuses("--backup-secret bank_key", to(location, "bank_key"));
-    for other in ["/etc/cron.d", "s3:http://127.0.0.1:9000/a", "s3:store.test/shop/../bank", "s3:http://store.test/shop"] {
+    for other in [
+        "/etc/cron.d",
+        "s3:http://127.0.0.1:9000/a",
+        "s3:store.test/shop/../bank",
+        "s3:http://store.test/shop",
+    ] {
         fixture.refuses("`Backup.To`", to(other, "backup"));
     }
     let lent = SecretRef::variable("A".to_owned(), "backup".to_owned());
