@@ -41,7 +41,6 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-pub mod access;
 pub mod alert;
 pub mod audit;
 mod author;

@@ -557,6 +557,7 @@ impl Redact for StackView {
             error: self.error.as_deref().map(hidden),
             reversal: self.reversal,
             canary: self.canary,
+            expiry: self.expiry,
         }
     }
 }

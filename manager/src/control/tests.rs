@@ -1,5 +1,6 @@
 //! Tests of the control API over a consensus in memory.
 
+mod access;
 mod automation;
 mod canary;
 mod defaults;

@@ -31,6 +31,15 @@ pub const fn message<T: Serialize + DeserializeOwned>(name: &'static str) -> Mes
     Message { name, again, samples: maker::samples::<T> }
 }
 
+/// Values that together have every variant of `T`, and of the types in it.
+///
+/// # Panics
+/// If `T` does not read what it writes.
+pub fn samples<T: Serialize + DeserializeOwned>() -> Vec<T> {
+    let all = maker::samples::<T>(&mut Maker::default());
+    all.iter().map(|bytes| decode(bytes).expect("a sample can be read")).collect()
+}
+
 /// Compares `messages` with the file `GROUP.txt` of every release that has one.
 ///
 /// # Panics

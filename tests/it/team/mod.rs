@@ -7,4 +7,5 @@ mod port;
 mod previews;
 mod routes;
 mod specs;
+mod stacks;
 mod story;

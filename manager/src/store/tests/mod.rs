@@ -5,5 +5,6 @@ mod golden;
 mod invariants;
 mod laws;
 mod networks;
+mod ownership;
 mod rules;
 mod watch;

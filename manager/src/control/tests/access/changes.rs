@@ -1,0 +1,280 @@
+//! The ways around a check: chosen ids, labels, texts, watches, and what happens between the check and the write.
+
+use super::matrix::{item, restore};
+use super::team::{BANK, NODE, SHOP, as_dan, create, send, with_stacks};
+use crate::consensus::Consensus as _;
+use crate::control::tests::World;
+use crate::loops::deployer::Deployer;
+use crate::rules::Moment;
+use crate::rules::access::Gate;
+use crate::runner::Reconciler as _;
+use crate::testing::CountingIds;
+use futures_util::StreamExt as _;
+use shoal_model::access::CredentialDigest;
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::request::{
+    DeployStack, FindService, MayEnter, PlanChanges, RemoveNetwork, RemoveSecret, RemoveService,
+    RestoreVolumes, StageStack, UpdateService,
+};
+use shoal_model::control::{ControlRequest, WatchEvent, WatchKind, WatchRequest, WatchStart};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::secret::{SecretKind, SecretRef};
+use shoal_model::stack::{Item, Stage};
+use shoal_model::volume::feed::ListedBackup;
+use shoal_model::volume::restore::{
+    BackupList, Decision, Goal, ListKey, NamedVolume, Pick, RestoreAnswer,
+};
+use shoal_model::{
+    DeploymentId, Labels, NetworkId, SecretId, ServiceId, ServiceSpec, TaskId, Timestamp, Version,
+    Volume, VolumeId,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const WEB: ServiceId = ServiceId::from_bits(SHOP.bits);
+
+#[tokio::test]
+async fn an_id_that_the_caller_chooses_reaches_no_other_stack() {
+    let world = with_stacks(&[SHOP, BANK]).await;
+    let staged = |name: &str, first| StageStack {
+        name: name.to_owned(),
+        id: DeploymentId::from_bits(7),
+        first,
+        items: Item::of_file("text"),
+    };
+    world.ask(staged("bank", 0)).await.unwrap();
+    let before = world.store.view();
+    let secret = SHOP.secret(BANK.bits, SecretKind::Secret, "new");
+    let requests: [ControlRequest; 6] = [
+        SHOP.service(BANK.bits, "new").into(),
+        SHOP.network(BANK.bits, "new").into(),
+        PlanChanges { secrets: vec![secret.clone()], ..PlanChanges::default() }.into(),
+        secret.into(),
+        staged("shop", 1).into(),
+        // A failed deployment discards the parts with its id.
+        SHOP.deployment(7, Vec::new()).into(),
+    ];
+    for request in requests {
+        let refusal = send(&world, "dan", request.clone()).await.unwrap_err();
+        assert!(refusal.message.contains("is taken: choose another"), "{request:?}: {refusal}");
+    }
+    assert!(world.store.view() == before);
+}
+
+#[tokio::test]
+async fn a_label_moves_no_object_whoever_changes_it() {
+    let world = with_stacks(&[SHOP, BANK]).await;
+    for labels in [BANK.labels(), Labels::new()] {
+        let request = update(&world, WEB, |spec| spec.labels = labels);
+        assert_eq!(as_dan(&world, request).await.unwrap_err().code, ErrorCode::PermissionDenied);
+    }
+    let theirs = ServiceId::from_bits(BANK.bits);
+    world.ask(update(&world, theirs, |spec| spec.labels = SHOP.labels())).await.unwrap();
+    let found = as_dan(&world, FindService("bank_web".to_owned())).await;
+    assert_eq!(found.unwrap_err().code, ErrorCode::NotFound);
+
+    // Nor does a deployer's deployment prune it.
+    let mut pruning = SHOP.deployment(7, Vec::new());
+    pruning.options.prune = true;
+    as_dan(&world, pruning).await.unwrap();
+    run_deployer(&world).await;
+    let state = world.store.view();
+    assert_eq!(Vec::from_iter(state.live_services().map(|service| service.id)), [theirs]);
+}
+
+#[tokio::test]
+async fn an_error_names_only_what_the_caller_sees() {
+    let world = with_stacks(&[SHOP, BANK]).await;
+    for (stack, holder) in [(SHOP, "`shop_web`"), (BANK, "`<hidden>`")] {
+        let mut request = SHOP.service(7, "new");
+        request.spec.endpoint.ports.push(stack.port());
+        let refusal = as_dan(&world, request).await.unwrap_err();
+        assert!(refusal.message.contains(&format!("by service {holder}")), "{refusal}");
+    }
+    let mut guest = BANK.service(7, "guest");
+    guest.spec.name = "guest".to_owned();
+    guest.spec.task.networks = SHOP.spec("web").task.networks;
+    world.ask(guest).await.unwrap();
+    let refusal = as_dan(&world, RemoveNetwork(NetworkId::from_bits(SHOP.bits))).await.unwrap_err();
+    assert!(refusal.message.contains("services `<hidden>`, `shop_web`"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_version_is_checked_with_the_rights_of_who_commits_it() {
+    let world = with_stacks(&[SHOP]).await;
+    let mut spec = SHOP.spec("root");
+    spec.task.container.privileged = true;
+    let id = DeploymentId::from_bits(7);
+    let piece = StageStack { name: "shop".to_owned(), id, first: 0, items: vec![item(spec)] };
+    world.ask(piece).await.unwrap();
+    let commit = DeployStack { staged: 1, ..SHOP.deployment(7, Vec::new()) };
+    assert_eq!(as_dan(&world, commit).await.unwrap_err().code, ErrorCode::PermissionDenied);
+}
+
+#[tokio::test]
+async fn each_entry_of_a_deployer_that_follows_staged_parts_makes_the_others_stale() {
+    let world = with_stacks(&[SHOP]).await;
+    let id = DeploymentId::from_bits(7);
+    let piece =
+        |first| StageStack { name: "shop".to_owned(), id, first, items: Item::of_file("a") };
+    let seal = || world.store.view().stack_part(id, 0).unwrap().meta.version;
+    for first in [0, 1] {
+        as_dan(&world, piece(first)).await.unwrap();
+        assert_eq!(seal(), world.store.view().version());
+    }
+    as_dan(&world, DeployStack { staged: 2, ..SHOP.deployment(7, Vec::new()) }).await.unwrap();
+    assert_eq!(seal(), world.store.view().stack_by_name("shop").unwrap().meta.version);
+}
+
+#[tokio::test]
+async fn a_service_is_not_released_with_a_secret_that_has_become_anothers_since_the_commit() {
+    let world = with_stacks(&[SHOP]).await;
+    world.ask(SHOP.secret(7, SecretKind::Secret, "late")).await.unwrap();
+    let mut spec = SHOP.spec("new");
+    spec.task.container.secrets.push(SecretRef::variable("LATE".to_owned(), SHOP.named("late")));
+    as_dan(&world, SHOP.deployment(7, vec![item(spec)])).await.unwrap();
+
+    world.ask(RemoveSecret(SecretId::from_bits(7))).await.unwrap();
+    let mut theirs = SHOP.secret(8, SecretKind::Secret, "late");
+    theirs.spec.labels = BANK.labels();
+    world.ask(theirs).await.unwrap();
+    run_deployer(&world).await;
+    let state = world.store.view();
+    assert!(state.service_by_name("shop_new").is_none());
+    let stage = &state.stack_by_name("shop").unwrap().deployment.members[0].stage;
+    assert!(matches!(stage, Stage::Skipped(why) if why.contains("permission denied")), "{stage:?}");
+}
+
+#[tokio::test]
+async fn a_request_is_admitted_again_in_a_newer_state_and_writes_only_to_its_stack() {
+    let world = with_stacks(&[SHOP, BANK]).await;
+    let state = world.store.view();
+    let dan = state.access_of(Some(CredentialDigest::of_token("dan").id()), Timestamp(1)).unwrap();
+    let gate = Gate::open(&state, &dan, &RemoveService(WEB).into()).unwrap();
+    let removal = |key| [StoreAction::Remove { key, version: None }];
+    gate.admit_writes(&state, &removal(ObjectKey::Service(WEB))).unwrap();
+    let theirs = ObjectKey::Volume(VolumeId::from_bits(BANK.bits));
+    for key in [theirs, ObjectKey::Node(NODE), ObjectKey::Cluster] {
+        let refusal = gate.admit_writes(&state, &removal(key)).unwrap_err().error;
+        assert!(refusal.message.ends_with("--role admin`"), "{refusal}");
+    }
+
+    world.ask(update(&world, WEB, |spec| spec.task.container.privileged = true)).await.unwrap();
+    gate.readmit(&world.store.view()).unwrap_err();
+}
+
+#[tokio::test]
+async fn a_task_that_is_older_than_its_services_spec_is_entered_by_its_own() {
+    let world = with_stacks(&[SHOP]).await;
+    let state = world.store.view();
+    let mut old = shoal_model::Task::clone(state.task(TaskId::from_bits(SHOP.bits)).unwrap());
+    old.id = TaskId::from_bits(7);
+    Arc::make_mut(&mut old.spec).container.privileged = true;
+    create(&world, [Object::Task(Box::new(old))]).await;
+    as_dan(&world, MayEnter(TaskId::from_bits(SHOP.bits))).await.unwrap();
+    let refusal = as_dan(&world, MayEnter(TaskId::from_bits(7))).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::PermissionDenied);
+}
+
+#[tokio::test]
+async fn a_restore_from_a_shared_repository_takes_only_backups_of_the_own_stack() {
+    for (of, is_restored) in [(SHOP, true), (BANK, false)] {
+        let world = with_stacks(&[SHOP, BANK]).await;
+        // The repository says whose backup it is, and a volume of this name may have been another's.
+        let backup = ListedBackup {
+            snapshot: "abcdef01".repeat(8),
+            at: Timestamp(0),
+            volume: SHOP.named("data"),
+            volume_id: Some(VolumeId::from_bits(of.bits)),
+            host: String::new(),
+            backup_id: None,
+            with: Vec::new(),
+            instant: None,
+        };
+        let key = ListKey { repository: SHOP.repository(), volume: None };
+        let id = Some(VolumeId::from_bits(SHOP.bits));
+        let request = RestoreVolumes {
+            goal: Goal::Into {
+                source: NamedVolume { name: SHOP.named("data"), id },
+                target: NamedVolume { name: SHOP.named("copy"), id: None },
+            },
+            pick: Pick::Snapshot("abcdef01".to_owned()),
+            node_id: Some(NODE),
+            lists: vec![BackupList { key, backups: vec![backup] }],
+            ..restore(SHOP)
+        };
+        let answer = as_dan(&world, request).await;
+        let is_begun = matches!(&answer, Ok(RestoreAnswer::Decided { decisions, .. })
+            if matches!(decisions[..], [Decision::Begun { .. }]));
+        let state = world.store.view();
+        let copy = state.volume_by_name(NODE, "shop_copy").map(|copy| Volume::stack(copy));
+        assert_eq!(
+            (is_begun, copy),
+            (is_restored, is_restored.then_some(Some("shop"))),
+            "{answer:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_tells_nothing_of_another_stack_also_when_it_resumes() {
+    let world = with_stacks(&[SHOP, BANK]).await;
+    let (all, position) = round(&world, WatchStart::Snapshot).await;
+    let own = ["reset", "shop_data", "shop_key", "shop_net", "shop_page", "shop_web", "shop_web.1"];
+    assert_eq!(Vec::from_iter(all), own);
+    for stack in [SHOP, BANK] {
+        world.ask(RemoveSecret(SecretId::from_bits(stack.bits + 1))).await.unwrap();
+        world.ask(stack.service(stack.bits + 7, "new")).await.unwrap();
+    }
+    let removed = format!("removed {}", SecretId::from_bits(SHOP.bits + 1));
+    assert_eq!(
+        round(&world, WatchStart::After(position)).await.0,
+        BTreeSet::from([removed, SHOP.named("new")])
+    );
+}
+
+/// What a viewer's watch sends up to its first position.
+async fn round(world: &World, start: WatchStart) -> (BTreeSet<String>, Version) {
+    use WatchKind::{Config, Network, Secret, Service, Task, Volume};
+    let kinds = [Service, Task, Network, Volume, Secret, Config].into();
+    let vera = Some(CredentialDigest::of_token("vera").id());
+    let mut events = world.api.watch_as(vera, WatchRequest { kinds, service_id: None, start });
+    let mut names = BTreeSet::new();
+    loop {
+        let event = events.next().await.unwrap().unwrap();
+        assert!(!format!("{event:?}").contains("password-of"), "{event:?}");
+        names.insert(match event {
+            WatchEvent::Synced(position) => return (names, position),
+            WatchEvent::Reset => "reset".to_owned(),
+            WatchEvent::Service(view) => view.service.spec.name,
+            WatchEvent::Task(task, _) => task.name(),
+            WatchEvent::Network(network) => network.spec.name,
+            WatchEvent::Volume(volume) => volume.name,
+            WatchEvent::Secret(secret) => secret.spec.name,
+            WatchEvent::Removed(_, key) => format!("removed {}", key.id_text()),
+            WatchEvent::Node(_) => unreachable!("nodes are not asked for"),
+        });
+    }
+}
+
+fn update(world: &World, id: ServiceId, change: impl FnOnce(&mut ServiceSpec)) -> UpdateService {
+    let state = world.store.view();
+    let stored = state.service(id).unwrap();
+    let mut spec = Box::new(stored.spec.clone());
+    change(&mut spec);
+    UpdateService { id, version: stored.meta.version, spec, rollback: false, canary: None }
+}
+
+/// Runs the leader's loop until it has nothing to do.
+async fn run_deployer(world: &World) {
+    let now = Moment { wall: Timestamp(1), elapsed: Duration::ZERO };
+    let (mut deployer, ids) = (Deployer::default(), CountingIds::after(1 << 40));
+    loop {
+        let actions = deployer.plan(&world.store.view(), now, &ids).actions;
+        if actions.is_empty() {
+            return;
+        }
+        world.consensus.propose(actions).await.unwrap();
+    }
+}

@@ -1,0 +1,5 @@
+//! What viewers and deployers may do and see.
+
+mod changes;
+mod matrix;
+mod team;
