@@ -42,7 +42,7 @@ pub(super) fn frame(
         Frame::Certificates(all) => Frame::Certificates(certificates(sight, all)),
         Frame::Restores(answer) => Frame::Restores(restores(censor, request, *answer)?.into()),
         Frame::Allowances(mut all) => {
-            // The location of a repository may hold a password.
+            // A viewer is not told where backups go.
             let grants = sight.access.grants().iter().filter(|grant| grant.role >= Role::Deployer);
             let deployer = Access::new(sight.access.name(), Vec::from_iter(grants.cloned()));
             all.retain(|allowance| allowance.concerns(&deployer));
@@ -96,6 +96,23 @@ pub(super) fn frame(
         | Frame::Identity(_)
         | Frame::Identities(_) => return None,
     })
+}
+
+/// Whether the frame is a page that has lost all of its items. It would tell that there were some.
+pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
+    use ControlResponse as Frame;
+    match frame {
+        Frame::Services(all) => all.is_empty(),
+        Frame::Tasks(all) => all.is_empty(),
+        Frame::Volumes(all) => all.is_empty(),
+        Frame::Networks(all) => all.is_empty(),
+        Frame::Secrets(all) => all.is_empty(),
+        Frame::Routes(all) => all.is_empty(),
+        Frame::Plans(all) => all.is_empty(),
+        Frame::Certificates(all) => all.is_empty(),
+        Frame::Allowances(all) => all.is_empty(),
+        _ => false,
+    }
 }
 
 /// The event as the caller may see it. `None`: its object does not exist for the caller.

@@ -80,10 +80,13 @@ impl Gate {
         state: &State,
         frames: Vec<ControlResponse>,
     ) -> Result<Vec<ControlResponse>, Failure> {
-        let shown: Option<_> = self.with_censor(state, |censor| {
+        let shown: Option<Vec<_>> = self.with_censor(state, |censor| {
             frames.into_iter().map(|frame| answer::frame(censor, &self.request, frame)).collect()
         });
-        shown.ok_or_else(|| needs_admin("the answer tells of more than your stacks"))
+        let mut shown =
+            shown.ok_or_else(|| needs_admin("the answer tells of more than your stacks"))?;
+        shown.retain(|frame| !answer::is_emptied(frame));
+        Ok(shown)
     }
 
     /// The failure as the caller may see it.

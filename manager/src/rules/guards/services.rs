@@ -6,7 +6,7 @@ use crate::store::State;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::route_defaults::Defaults;
 use shoal_model::spec::{OnPartition, UpdateConfig, UpdateOrder};
-use shoal_model::{Service, ServiceMode, ServiceSpec, fence};
+use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec, fence};
 use std::collections::BTreeSet;
 
 /// Each warning is given once, when the service gets the setting. `siblings` names the services that are deployed
@@ -31,6 +31,7 @@ pub(crate) fn warnings(
         warnings.extend(lost_defaults_warning(state, stored, spec));
         warnings.extend(lost_routes_warning(state, stored, spec));
         warnings.extend(lost_variables_warning(&stored.spec, spec));
+        warnings.extend(relabelled_warning(state, stored, spec));
     }
     warnings
 }
@@ -68,6 +69,20 @@ fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) ->
         "`{}` now has a writable volume or bind, or a port of the host, so {loss}",
         spec.name
     ))
+}
+
+/// Docker moves a service to another stack by its label. That matters only in a cluster with users.
+fn relabelled_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let asked = RecordedStack::asked_by(&spec.labels);
+    let is_new = asked != RecordedStack::asked_by(&stored.spec.labels) && asked != stored.stack();
+    (is_new && state.identities().next().is_some()).then(|| {
+        let place = stored.stack().map_or("no stack".to_owned(), |name| format!("stack `{name}`"));
+        format!(
+            "`{}` still belongs to {place} for viewers and deployers, whatever its label says: to move it, remove it \
+             and create it again",
+            spec.name
+        )
+    })
 }
 
 /// `docker stack deploy` drops `x-routes` without a word.

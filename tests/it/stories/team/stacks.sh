@@ -37,16 +37,19 @@ is 'shop_copy shop_data' sorted dan volume ls -q
 # Not the data of the other stack, by any name, and nothing of the machine.
 lacks bank dan volume backups shop_data
 theirs=$(shoal volume backups -q bank_data | tail -1)
-refused '' dan volume restore shop_data --snapshot "$theirs" --force
-refused '' dan volume restore bank_data --as shop_loot --from "$PWD/backups" --secret restic
+refused 'has no snapshot' dan volume restore shop_data --snapshot "$theirs" --force
+refused 'permission denied' dan volume restore bank_data --as shop_loot --from "$PWD/backups" --secret restic
 refused "role \`admin\`" dan volume restore shop_data --as bank_copy --node-is-off
 refused "role \`admin\`" dan volume adopt shop_etc --from /etc --node manager1
 is shop_db row
 
 # An error does not name the other stack, and a label moves nothing.
-refused "is published by service \`<hidden>\`" dan svc update --publish-add 8081:80 shop_db
+refused 'another stack has port 8081' dan svc update --publish-add 8081:80 shop_db
+create guest --replicas 0 --network shop_default busybox true
+refused "in use by services \`<hidden>\`, \`shop_db\`" dan network rm shop_default
+docker service rm guest
 refused 'permission denied' dan svc update --label-add com.docker.stack.namespace=bank shop_db
-shoal svc update -d --label-add com.docker.stack.namespace=shop bank_db
+has "still belongs to stack \`bank\`" shoal svc update -d --label-add com.docker.stack.namespace=shop bank_db
 is shop_db dan svc ls --format '{{.Name}}'
 refused 'not found' dan svc exec bank_db true
 dan stack rm shop

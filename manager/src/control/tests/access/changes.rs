@@ -86,11 +86,11 @@ async fn a_label_moves_no_object_whoever_changes_it() {
 #[tokio::test]
 async fn an_error_names_only_what_the_caller_sees() {
     let world = with_stacks(&[SHOP, BANK]).await;
-    for (stack, holder) in [(SHOP, "`shop_web`"), (BANK, "`<hidden>`")] {
+    for (stack, holder) in [(SHOP, "by service `shop_web`"), (BANK, "another stack has port")] {
         let mut request = SHOP.service(7, "new");
         request.spec.endpoint.ports.push(stack.port());
         let refusal = as_dan(&world, request).await.unwrap_err();
-        assert!(refusal.message.contains(&format!("by service {holder}")), "{refusal}");
+        assert!(refusal.message.contains(holder) && !refusal.message.contains("bank"), "{refusal}");
     }
     let mut guest = BANK.service(7, "guest");
     guest.spec.name = "guest".to_owned();

@@ -15,7 +15,7 @@ use shoal_model::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
-use shoal_model::spec::PortConfig;
+use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::stack::{DeployOptions, Item};
 use shoal_model::volume::{BackupPolicy, Repository, Retention, VolumePolicy};
 use shoal_model::{
@@ -118,7 +118,7 @@ impl Stack {
 
     pub(super) fn port(self) -> PortConfig {
         let published = 8_000 + u16::try_from(self.bits).unwrap();
-        PortConfig { target: 80, published, ..PortConfig::default() }
+        PortConfig { target: 80, published, mode: PublishMode::Ingress, ..PortConfig::default() }
     }
 
     async fn create(self, world: &World) {
