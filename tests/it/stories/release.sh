@@ -4,7 +4,7 @@
 #
 # An archive never changes, so `read` must suit those of all releases. Its keys belong to no real cluster. Its image has
 # no program: containers borrow this machine's busybox.
-. "${0%/*}/prelude.sh"
+. "${0%/*}/team/lib.sh"
 nodes='manager1 worker1'
 archive=$2
 busybox=/bin/busybox
@@ -94,6 +94,17 @@ read_archive() {
     [[ $archive != */0.1.0/* ]] || has "every task can reach the cloud's metadata service" advice
     soon shoal swarm update --cloud-metadata closed
     has 'is closed to tasks' advice
+
+    # The objects have got their stacks from the labels that they had at the upgrade, and a later label moves none.
+    open_port
+    new_token vera --role viewer --stack shop >/dev/null
+    shoal svc update -d --label-add com.docker.stack.namespace=shop yearly
+    is 'shop_db shop_web' sorted as vera shoal svc ls --format '{{.Name}}'
+    has shop_db.1 as vera shoal svc ps shop_db
+    is shop_data as vera shoal volume ls -q
+    has shop_word as vera shoal secret ls
+    has shop_motto as vera shoal config ls
+    has shop_default as vera shoal network ls
 
     shoal svc rollback shop_web
     soon is layer page worker1 8080/page
