@@ -1,9 +1,10 @@
 // The frame around every page: navigation, the state of the connection, and the login.
 
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
-import { session, type Session } from "./api/client";
+import { hasRole, session, type Session } from "./api/client";
 import { clock, number } from "./format";
 import { Finder } from "./parts/finder";
+import { Account, Login, NoGrants } from "./parts/login";
 import { sections } from "./sections";
 import { cluster, watchCluster } from "./state/cluster";
 import { state } from "./state/objects";
@@ -12,25 +13,14 @@ import { inCluster, isStale, outage, status, watchStatus } from "./state/status"
 import { dark, toggleTheme } from "./state/theme";
 import { Actions } from "./ui/action";
 import { Icon } from "./ui/icon";
-import { Card, Empty, Failure, Missing, Note, Skeleton } from "./ui/layout";
+import { Failure, Missing, Note, Skeleton } from "./ui/layout";
 import { Badge, Prose } from "./ui/text";
 
 export function App() {
   const current = session.use();
-  if (current !== "refused") return current && <Frame session={current} />;
-  return (
-    <main class="gate">
-      <h1>Shoal</h1>
-      <Card>
-        <Empty
-          icon="secrets"
-          title="This page needs a new link"
-          text="Each link works once. Open the newest one that this command has printed, or run it again."
-          command="shoal ui"
-        />
-      </Card>
-    </main>
-  );
+  if (current === "refused") return <Login />;
+  if (current?.caller && !hasRole("viewer")) return <NoGrants caller={current.caller} />;
+  return current && <Frame session={current} />;
 }
 
 function Frame({ session }: { session: Session }) {
@@ -95,6 +85,7 @@ function Frame({ session }: { session: Session }) {
             <Icon name="theme" />
           </button>
         </footer>
+        {session.caller?.Login && <Account caller={session.caller} />}
       </aside>
       <main ref={main} class={isStale() ? "flow stale" : "flow"} tabIndex={-1}>
         <Staleness />

@@ -1,6 +1,7 @@
 // Which page each address shows. The order is that of the navigation.
 
 import type { ComponentType } from "preact";
+import { hasRole } from "./api/client";
 import { ContainerPage, Containers } from "./pages/container";
 import { Jobs } from "./pages/jobs";
 import { AllEvents, Images, Networks, Secrets } from "./pages/lists";
@@ -56,8 +57,9 @@ const CLUSTER: Record<string, Section[]> = {
     NETWORKS,
     { path: "secrets", link: ["secrets", "Secrets"], list: Secrets },
   ]),
-  "This node": [CONTAINERS, IMAGES],
 };
+
+const CLUSTER_FOR_ADMINS = { ...CLUSTER, "This node": [CONTAINERS, IMAGES] };
 
 const ENGINE: Record<string, Section[]> = {
   "": [OVERVIEW, EVENTS],
@@ -71,4 +73,7 @@ const ENGINE: Record<string, Section[]> = {
 };
 
 /** The sections, under their headings. */
-export const sections = () => (inCluster() ? CLUSTER : ENGINE);
+export function sections(): Record<string, Section[]> {
+  if (!inCluster()) return ENGINE;
+  return hasRole("admin") ? CLUSTER_FOR_ADMINS : CLUSTER;
+}

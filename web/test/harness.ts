@@ -21,6 +21,8 @@ const NARROW = { width: 390, height: 800 };
 const SCREENSHOTS = process.env.SHOAL_SCREENSHOTS;
 /** Serves the page from web/dist, to try a change without building `shoal` again. */
 const FRESH_PAGE = process.env.SHOAL_FRESH_PAGE;
+/** The digest of the one key that the browser trusts at the access port, whose name leads to loopback. */
+const PORT_KEY = process.env.PORT_KEY;
 
 export const HOSTILE = process.env.HOSTILE ?? "";
 
@@ -55,7 +57,10 @@ export const see = (where: Page | Locator, text: string | RegExp) =>
 const cleanups: (() => unknown)[] = [];
 const browser = await chromium.launch({
   executablePath: "/usr/bin/chromium",
-  args: FRESH_PAGE ? ["--disable-features=LocalNetworkAccessChecks"] : [],
+  args: [
+    ...(FRESH_PAGE ? ["--disable-features=LocalNetworkAccessChecks"] : []),
+    ...(PORT_KEY ? [`--ignore-certificate-errors-spki-list=${PORT_KEY}`, "--no-proxy-server", "--host-resolver-rules=MAP *.test 127.0.0.1"] : []),
+  ],
 });
 
 export class Dashboard {
@@ -85,6 +90,13 @@ export class Dashboard {
     assert.match(link ?? "`shoal ui` has ended", /^http:/);
     const dashboard = new Dashboard(await newPage(), link, () => server.kill());
     await dashboard.page.goto(link);
+    return dashboard;
+  }
+
+  /** Opens an address of the access port. */
+  static async onPort(address: string) {
+    const dashboard = new Dashboard(await newPage(), address, () => {});
+    await dashboard.page.goto(address);
     return dashboard;
   }
 

@@ -1,4 +1,4 @@
-// Requests to `shoal ui`, and through it to the daemon. docs/reference/dashboard.md has the protocol.
+// Requests to the page's server, and through it to the daemon. docs/reference/dashboard.md has the protocol.
 
 import { Observable } from "../state/observable";
 import type { components, paths } from "./schema";
@@ -12,10 +12,22 @@ export interface Session {
   ReadOnly: boolean;
   /** How a command line for the same daemon begins. */
   Command: string;
+  /** Who the daemon takes this browser for. */
+  caller?: V1["Whoami"];
 }
+
+/** Whether a manager serves the page on the access port. Otherwise `shoal ui` does, on loopback. */
+export const onPort = globalThis.location?.protocol === "https:";
 
 /** `refused` if this browser has no valid token. */
 export const session = new Observable<Session | "refused" | undefined>(undefined);
+
+/** Whether the caller has this role in some stack. It only decides what the page offers. */
+export function hasRole(role: V1["Role"]) {
+  const caller = typeof session.value === "object" ? session.value.caller : undefined;
+  const fits = (grant: V1["Grant"]) => role === "viewer" || grant.Role === role;
+  return !caller || caller.Admin || caller.Grants.some(fits);
+}
 
 export class ApiError extends Error {
   constructor(
@@ -28,21 +40,12 @@ export class ApiError extends Error {
 }
 
 export const serverGone = () =>
-  new ApiError(0, "unavailable", "`shoal ui` does not answer. Is it still running?");
+  new ApiError(0, "unavailable", onPort ? "The manager does not answer." : "`shoal ui` does not answer. Is it still running?");
+
+/** Asking again would not help, and would fill the audit log. */
+export const isForbidden = (error: unknown) => error instanceof ApiError && error.status === 403;
 
 export const token = () => localStorage.getItem("token") ?? "";
-
-/** Trades the code in the address for a token, if there is one, and reads the session. */
-export async function logIn() {
-  const code = /^#code=(.+)/.exec(location.hash)?.[1];
-  if (code) {
-    history.replaceState(null, "", "#/");
-    // A used code does no harm to a browser that has its token already.
-    const login = request<{ Token: string }>("POST", "/ui/login", { body: { Code: code } });
-    await login.then(({ Token }) => localStorage.setItem("token", Token)).catch(() => {});
-  }
-  session.set(await request<Session>("GET", "/ui/session").catch(() => "refused" as const));
-}
 
 type Query = Record<string, string | number | boolean | null | undefined>;
 

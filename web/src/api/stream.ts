@@ -1,6 +1,6 @@
 // Answers that do not end. Each has a web socket of its own.
 
-import { ApiError, request, serverGone, token, v1Path, withQuery } from "./client";
+import { ApiError, isForbidden, onPort, request, serverGone, token, v1Path, withQuery } from "./client";
 import type { Answer, Call, Route } from "./client";
 
 const RETRY_MS_MIN = 250;
@@ -19,7 +19,8 @@ interface Receiver {
 }
 
 export function connect(path: string, receiver: Receiver) {
-  const socket = new WebSocket(`ws://${location.host}${path}`, ["shoal", `bearer.${token()}`]);
+  const address = `${onPort ? "wss" : "ws"}://${location.host}${path}`;
+  const socket = new WebSocket(address, ["shoal", `bearer.${token()}`]);
   socket.binaryType = "arraybuffer";
   const close = () => {
     socket.onmessage = socket.onclose = null;
@@ -78,6 +79,7 @@ export function followPath<Line>(path: () => string, follower: Follower<Line>): 
     const end = (result: unknown) => {
       stop();
       if (result instanceof ApiError) follower.broken?.(result);
+      if (isForbidden(result)) return;
       const lasted = Date.now() - startedMs > RETRY_MS_MAX;
       retryMs = lasted ? RETRY_MS_MIN : Math.min(2 * retryMs, RETRY_MS_MAX);
       timer = setTimeout(start, retryMs);

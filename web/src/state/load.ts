@@ -1,7 +1,7 @@
 // Hooks for what the watch does not carry.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { docker, withQuery } from "../api/client";
+import { docker, isForbidden, withQuery } from "../api/client";
 import { followPath } from "../api/stream";
 import { Observable, throttled } from "./observable";
 
@@ -55,7 +55,7 @@ export function useLoad<T>(
       setState((old) => ({ key, data: old.key === key ? old.data : undefined, ...result }));
       const waitMs = result.error && !noRetry ? RETRY_MS : everyMs;
       if (wanted) reload();
-      else if (waitMs) timer = setTimeout(reload, waitMs);
+      else if (waitMs && !isForbidden(result.error)) timer = setTimeout(reload, waitMs);
     };
     latest.current.reload = reload;
     document.addEventListener("visibilitychange", () => wanted && reload(), {

@@ -3,7 +3,7 @@
 
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
-import { session } from "../api/client";
+import { hasRole, session } from "../api/client";
 import { shellWords } from "../format";
 import { actionsDone, useSettled } from "../state/load";
 import { Observable } from "../state/observable";
@@ -41,9 +41,9 @@ export interface Action<Key extends string = never> {
 const asked = new Observable<Action<string> | undefined>(undefined);
 const toast = new Observable<{ text: string } | undefined>(undefined);
 
-export const canWrite = () => typeof session.value === "object" && !session.value.ReadOnly;
+export const canWrite = () => typeof session.value === "object" && !session.value.ReadOnly && hasRole("deployer");
 
-/** The button of an action. A read-only session has none. */
+/** The button of an action. A read-only session and a viewer have none. */
 export function Do<Key extends string>(props: {
   action: Action<Key>;
   text?: string;
