@@ -350,4 +350,29 @@ limited() {
   soon get limited.example.com
 }
 
+# The cluster has no route, so a proxy runs only for the challenge. Later a route makes it show what it has.
+access_port() {
+  local name=team.example.com
+  on_port() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 10 --connect-to ::127.0.0.1: "$@" "https://$name:7443/_ping"; }
+  has_no_proxy() { ! outside bash -c ': </dev/tcp/127.0.0.1/80'; }
+  shoal svc update -d --route-rm first.test shop
+  soon has_no_proxy
+  shoal access open --name $name
+  soon has 'needs a login' on_port --cacert root.pem
+  soon has_no_proxy
+  lacks WARNING shoal access show
+  # Docker's client names no protocol, and gets the certificate from the port's own root.
+  shoal access show -f '{{.Settings.Root}}' >port.pem
+  has 'needs a login' on_port --cacert port.pem --no-alpn
+  refused 'the name of the access port' route $name
+  route first.test
+  soon ask -k --connect-to ::127.0.0.1: https://first.test
+  refused 'SSL' get $name
+  shoal access close
+  soon is unused cert $name '{{.State}}'
+  shoal access open
+  soon has 'needs a login' on_port --cacert root.pem
+  is 1 orders
+}
+
 for part; do $part; done

@@ -5,8 +5,6 @@
 import { ApiError, onPort, request, session, type Session, type V1 } from "./client";
 import { Observable } from "../state/observable";
 
-const LINK = /^#code=(.+)/;
-
 /** Why the last attempt to log in has failed. */
 export const loginFailure = new Observable<Error | undefined>(undefined);
 
@@ -14,8 +12,6 @@ const fail = (error: unknown) => loginFailure.set(error as Error);
 
 /** Finishes the login that the address speaks of, if any, and reads the session. */
 export async function logIn() {
-  // A link that is opened in the same tab changes only the fragment.
-  addEventListener("hashchange", () => LINK.test(location.hash) && location.reload());
   // A failed login does no harm to a browser that has its token already.
   await redeem().then((got) => got && localStorage.setItem("token", got.Token), fail);
   try {
@@ -35,7 +31,7 @@ function whoami() {
 
 /** Takes a code out of the address, and trades it for a token. */
 async function redeem(): Promise<{ Token: string } | undefined> {
-  const code = LINK.exec(location.hash)?.[1];
+  const code = /^#code=(.+)/.exec(location.hash)?.[1];
   if (code) {
     history.replaceState(null, "", "#/");
     return request("POST", onPort ? "/shoal/v1/login/link" : "/ui/login", { body: { Code: code } });

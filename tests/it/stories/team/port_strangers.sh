@@ -1,0 +1,49 @@
+# shellcheck shell=bash
+# The settings of the access port, and what a stranger gets there.
+. "${0%/*}/../prelude.sh"
+
+here() { nsenter --net="$NETNS/manager1" "$@" 8>&- 9<&-; }
+listeners() { here ss -Hltn "sport = :$1" | wc -l; }
+setting() { shoal access show -f "{{.Settings.$1}}"; }
+
+has 'is closed' shoal access show
+is 0 listeners 7443
+refused "the proxy's" shoal access open --port 443
+refused 'services get the ports' shoal access open --port 30001
+create web -p 8000:80 --replicas 0 busybox
+shoal svc update -d --route-add shop.test:80 web
+refused "service \`web\` publishes port 8000" shoal access open --port 8000
+refused "service \`web\` has a route" shoal access open --name shop.test
+
+# Another program has the port, until it ends.
+nsenter --net="$NETNS/manager1" timeout 60 python3 -m http.server 7443 8>&- 9<&- 2>/dev/null &
+other=$!
+soon is 1 listeners 7443
+refused 'Address' shoal access open
+kill $other
+soon has listening shoal access show
+refused 'is the access port' update --publish-add 7443:80 web
+shoal svc rm web
+
+here nft 'add table inet wall; add chain inet wall input { type filter hook input priority 0; policy drop; }; add rule inet wall input iif lo accept'
+has 7443 shoal access show
+has "WARNING: on \`manager1\`" shoal access open
+here nft delete table inet wall
+
+setting Root >port.pem
+token=$(shoal token create probe --role admin | head -n 1)
+daemon=$(here ss -Hltnp 'sport = :7443' | sed 's/.*pid=\([0-9]*\).*/\1/')
+here python3 "${0%/*}/port_strangers.py" port.pem "$token" "$daemon"
+
+ping() { here curl -fsS --noproxy '*' -m 10 --cacert port.pem -H "Authorization: Bearer $token" "https://127.0.0.1:$1/_ping"; }
+shoal swarm ca --rotate
+is OK ping 7443
+shoal access open --port 7444
+is 0 listeners 7443
+is OK ping 7444
+shoal access close
+is 0 listeners 7444
+shoal access open
+is OK ping 7444
+shoal access open --new-root
+refused 'certificate' ping 7444
