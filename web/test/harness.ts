@@ -59,7 +59,13 @@ const browser = await chromium.launch({
   executablePath: "/usr/bin/chromium",
   args: [
     ...(FRESH_PAGE ? ["--disable-features=LocalNetworkAccessChecks"] : []),
-    ...(PORT_KEY ? [`--ignore-certificate-errors-spki-list=${PORT_KEY}`, "--no-proxy-server", "--host-resolver-rules=MAP *.test 127.0.0.1"] : []),
+    ...(PORT_KEY
+      ? [
+          `--ignore-certificate-errors-spki-list=${PORT_KEY}`,
+          "--no-proxy-server",
+          "--host-resolver-rules=MAP *.test 127.0.0.1",
+        ]
+      : []),
   ],
 });
 

@@ -9,8 +9,8 @@ const ORIGIN = "https://team.test:7443";
 
 /** A link for a user whose command line has logged in. */
 async function link(user: string) {
-  const env = { ...process.env, DOCKER_CONFIG: `${process.cwd()}/${user}` };
-  const words = ["ui", "--link", "--no-open"];
+  const env = { ...process.env, DOCKER_CONFIG: `${process.cwd()}/team/${user}` };
+  const words = ["ui", "--link"];
   return (await promisify(execFile)(process.env.SHOAL!, words, { env })).stdout.trim();
 }
 
@@ -36,7 +36,10 @@ async function viewer(ui: Dashboard) {
     await ui.page.goto(`${ORIGIN}/#/${path}`);
     await see(ui.page.locator("h1"), path.split("/")[1]!);
     await showsOnlyItsOwn(ui);
-    for (const tab of await ui.page.getByRole("navigation", { name: "Tabs" }).getByRole("link").all()) {
+    for (const tab of await ui.page
+      .getByRole("navigation", { name: "Tabs" })
+      .getByRole("link")
+      .all()) {
       await tab.click();
       await showsOnlyItsOwn(ui);
     }
@@ -59,7 +62,11 @@ async function viewer(ui: Dashboard) {
 /** The view has loaded without a refusal, and without the other stack or an environment. */
 async function showsOnlyItsOwn({ page }: Dashboard) {
   await eventually(0, () => page.locator(".skeleton").count());
-  assert.doesNotMatch(await page.innerText("main"), /bank|hunter2|has a fault|needs the role/, page.url());
+  assert.doesNotMatch(
+    await page.innerText("main"),
+    /bank|hunter2|has a fault|needs the role/,
+    page.url(),
+  );
 }
 
 async function deployer(ui: Dashboard) {

@@ -350,11 +350,11 @@ limited() {
   soon get limited.example.com
 }
 
+on_port() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 10 --connect-to ::127.0.0.1: "$@" "https://team.example.com:7443/_ping"; }
+has_no_proxy() { ! outside bash -c ': </dev/tcp/127.0.0.1/80'; }
 # The cluster has no route, so a proxy runs only for the challenge. Later a route makes it show what it has.
 access_port() {
   local name=team.example.com
-  on_port() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 10 --connect-to ::127.0.0.1: "$@" "https://$name:7443/_ping"; }
-  has_no_proxy() { ! outside bash -c ': </dev/tcp/127.0.0.1/80'; }
   shoal svc update -d --route-rm first.test shop
   soon has_no_proxy
   shoal access open --name $name

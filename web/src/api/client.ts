@@ -40,7 +40,11 @@ export class ApiError extends Error {
 }
 
 export const serverGone = () =>
-  new ApiError(0, "unavailable", onPort ? "The manager does not answer." : "`shoal ui` does not answer. Is it still running?");
+  new ApiError(
+    0,
+    "unavailable",
+    onPort ? "The manager does not answer." : "`shoal ui` does not answer. Is it still running?",
+  );
 
 /** Asking again would not help, and would fill the audit log. */
 export const isForbidden = (error: unknown) => error instanceof ApiError && error.status === 403;

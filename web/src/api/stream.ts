@@ -1,6 +1,15 @@
 // Answers that do not end. Each has a web socket of its own.
 
-import { ApiError, isForbidden, onPort, request, serverGone, token, v1Path, withQuery } from "./client";
+import {
+  ApiError,
+  isForbidden,
+  onPort,
+  request,
+  serverGone,
+  token,
+  v1Path,
+  withQuery,
+} from "./client";
 import type { Answer, Call, Route } from "./client";
 
 const RETRY_MS_MIN = 250;

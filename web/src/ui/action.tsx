@@ -41,7 +41,8 @@ export interface Action<Key extends string = never> {
 const asked = new Observable<Action<string> | undefined>(undefined);
 const toast = new Observable<{ text: string } | undefined>(undefined);
 
-export const canWrite = () => typeof session.value === "object" && !session.value.ReadOnly && hasRole("deployer");
+export const canWrite = () =>
+  typeof session.value === "object" && !session.value.ReadOnly && hasRole("deployer");
 
 /** The button of an action. A read-only session and a viewer have none. */
 export function Do<Key extends string>(props: {

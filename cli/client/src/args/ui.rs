@@ -13,4 +13,7 @@ pub(crate) struct UiArgs {
     /// Only print the link, and start no browser
     #[arg(long)]
     pub(crate) no_open: bool,
+    /// Serve nothing; print a link that logs one browser in as you, on the cluster's access port
+    #[arg(long, conflicts_with_all = ["read_only", "port", "no_open"])]
+    pub(crate) link: bool,
 }

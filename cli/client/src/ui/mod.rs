@@ -32,6 +32,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use loopback::Server;
+use shoal_model::error::printable;
+use shoal_wire::v1::identity::BROWSER_LINK;
 use shoal_wire::v1::limit::Limit;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -47,8 +49,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until the user interrupts it.
 pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> Result<()> {
-    files::require_page(files)?;
     config::choose_dir(flags.config.as_deref());
+    if args.link {
+        return print_port_link(&Client::new(flags)?.of_cluster()).await;
+    }
+    files::require_page(files)?;
     let limit = if args.read_only { Limit::ReadOnly } else { Limit::NoSecrets };
     let client = Client::new(flags)?.limited(limit).of_cluster();
     // A wrong context is an error here, and not an empty page.
@@ -74,6 +79,13 @@ pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> 
         Ok(())
     })
     .await
+}
+
+/// The managers serve that page, so it needs nothing more of this process.
+async fn print_port_link(client: &Client) -> Result<()> {
+    let link = client.attending(client.v1(&BROWSER_LINK, &[]).send()).await?;
+    eprintln!("This link logs one browser in as you, within two minutes:");
+    print(&format!("{}\n", printable(&link.url, usize::MAX)))
 }
 
 /// Never returns.

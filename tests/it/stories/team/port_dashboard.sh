@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # A viewer and a deployer use the dashboard on the access port. The browser's part is in web/test.
-. "${0%/*}/../prelude.sh"
+. "${0%/*}/lib.sh"
 web=$(realpath "${0%/*}/../../../../web")
-here() { nsenter --net="$NETNS/manager1" "$@"; }
 
 cat >compose.yaml <<'END'
 services:
@@ -16,17 +15,15 @@ END
 shoal stack allow shop --image busybox
 shoal stack deploy -d --resolve-image never -c compose.yaml bank
 shoal stack deploy --resolve-image never -c compose.yaml shop
-shoal access open --name team.test
+open_port --name team.test
 soon trust
-soon here curl -fsS --noproxy '*' --cacert root.pem --connect-to ::127.0.0.1: -o /dev/null https://team.test:7443/
+soon remote curl -fsS --noproxy '*' --cacert root.pem --connect-to ::127.0.0.1: -o /dev/null https://team.test:7443/
 
-for user in vera:viewer dan:deployer; do
-    link=$(shoal user invite "${user%:*}" --role "${user#*:}" --stack shop | head -n 1)
-    here env DOCKER_CONFIG="$PWD/${user%:*}" "$SHOAL" user login --address 127.0.0.1 "$link" 8>&- 9<&-
-done
+invite vera --role viewer --stack shop
+invite dan --role deployer --stack shop
 
 # Chromium is told the key of the certificate that curl has just verified.
-PORT_KEY=$(here openssl s_client -connect 127.0.0.1:7443 -servername team.test -alpn http/1.1 2>/dev/null |
+PORT_KEY=$(remote openssl s_client -connect 127.0.0.1:7443 -servername team.test -alpn http/1.1 2>/dev/null |
     openssl x509 -pubkey -noout | openssl pkey -pubin -outform der | openssl dgst -sha256 -binary | base64)
 export PORT_KEY
-here "$web/node_modules/.bin/tsx" "$web/test/port.ts" >&8 <&9
+nsenter --net="$NETNS/manager1" "$web/node_modules/.bin/tsx" "$web/test/port.ts" >&8 <&9

@@ -1,13 +1,13 @@
 # shellcheck shell=bash
 # Every manager serves the access port, and ends a followed log and a terminal when their login no longer holds.
-. "${0%/*}/../prelude.sh"
+. "${0%/*}/lib.sh"
 
 # `at NODE COMMAND…` runs a client on that machine, so that it still gets there when the cable is pulled.
 at() { nsenter --net="$NETNS/$1" "${@:2}" 8>&- 9<&-; }
-get() { at "$1" curl -sSN --noproxy '*' -m 80 --cacert port.pem -H "Authorization: Bearer $token" "https://127.0.0.1:7443$2" "${@:3}"; }
+get() { at "$1" curl -sSN --noproxy '*' -m 80 --cacert "$team/ca.pem" -H "Authorization: Bearer $token" "https://127.0.0.1:7443$2" "${@:3}"; }
 listeners() { at "$1" ss -Hltn 'sport = :7443' | wc -l; }
 task_on() { docker service ps -q --no-trunc -f "node=$1" -f desired-state=running shop_web; }
-new_token() { token=$(shoal token create "$1" --role deployer --stack shop | head -n 1); }
+log_in() { token=$(new_token "$1" --role deployer --stack shop); }
 
 # `streams MANAGER NODE` follows the log of the task on NODE and opens a terminal there, both through MANAGER.
 streams() {
@@ -17,7 +17,7 @@ streams() {
     soon is OK get "$1" /_ping
     { get "$1" "/tasks/$task/logs?follow=1&stdout=1&tail=0" >log.out 2>&1 && touch log.whole; touch log.ended; } 8>&- 9<&- &
     {
-        SHOAL_TOKEN=$token SHOAL_HOST=shoal://127.0.0.1:7443 at "$1" timeout 80 "$SHOAL" svc exec -t "$task" \
+        SHOAL_TOKEN=$token SHOAL_HOST=tcp://127.0.0.1:7443 at "$1" timeout 80 "$SHOAL" svc exec -t "$task" \
             sh -c 'while sleep 0.2; do echo tick; done' >terminal.out 2>&1 && touch terminal.whole
         touch terminal.ended
     } 8>&- 9<&- &
@@ -50,16 +50,15 @@ services:
 END
 shoal stack allow shop --image busybox
 shoal stack deploy --resolve-image never -c compose.yaml shop
-shoal access open
+open_port
 for node in manager1 manager2 manager3; do is 1 listeners $node; done
 is 0 listeners worker1
-shoal access show -f '{{.Settings.Root}}' >port.pem
 first=$(leader)
 read -r follower third <<<"$(docker node ls -f role=manager --format '{{.Hostname}}' | grep -vx "$first" | xargs)"
 use "$third"
 
 # A further grant and an election interrupt nothing. The loss of a role does.
-new_token anna
+log_in anna
 streams "$follower" worker1
 shoal user grant anna --role viewer --stack blog
 host crash "$first"
@@ -69,14 +68,14 @@ soon shoal user revoke anna --stack shop
 ended 5
 is OK get "$follower" /_ping
 
-new_token bert
+log_in bert
 streams "$follower" worker1
 shoal token rm bert
 ended 5
 has 'not known' get "$follower" /_ping
 
 # No stream of the port is carried over a restart, because nobody would end it then.
-new_token carl
+log_in carl
 streams "$follower" "$follower"
 host restart "$follower"
 soon_seconds=5 soon test -e log.ended -a -e terminal.ended

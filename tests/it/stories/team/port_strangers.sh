@@ -1,10 +1,8 @@
 # shellcheck shell=bash
 # The settings of the access port, and what a stranger gets there.
-. "${0%/*}/../prelude.sh"
+. "${0%/*}/lib.sh"
 
-here() { nsenter --net="$NETNS/manager1" "$@" 8>&- 9<&-; }
-listeners() { here ss -Hltn "sport = :$1" | wc -l; }
-setting() { shoal access show -f "{{.Settings.$1}}"; }
+listeners() { remote ss -Hltn "sport = :$1" | wc -l; }
 
 has 'is closed' shoal access show
 is 0 listeners 7443
@@ -25,17 +23,17 @@ soon has listening shoal access show
 refused 'is the access port' update --publish-add 7443:80 web
 shoal svc rm web
 
-here nft 'add table inet wall; add chain inet wall input { type filter hook input priority 0; policy drop; }; add rule inet wall input iif lo accept'
+remote nft 'add table inet wall; add chain inet wall input { type filter hook input priority 0; policy drop; }; add rule inet wall input iif lo accept'
 has 7443 shoal access show
 has "WARNING: on \`manager1\`" shoal access open
-here nft delete table inet wall
+remote nft delete table inet wall
 
-setting Root >port.pem
-token=$(shoal token create probe --role admin | head -n 1)
-daemon=$(here ss -Hltnp 'sport = :7443' | sed 's/.*pid=\([0-9]*\).*/\1/')
-here python3 "${0%/*}/port_strangers.py" port.pem "$token" "$daemon"
+open_port
+token=$(new_token probe --role admin)
+daemon=$(remote ss -Hltnp 'sport = :7443' | sed 's/.*pid=\([0-9]*\).*/\1/')
+remote python3 "${0%/*}/port_strangers.py" "$team/ca.pem" "$token" "$daemon"
 
-ping() { here curl -fsS --noproxy '*' -m 10 --cacert port.pem -H "Authorization: Bearer $token" "https://127.0.0.1:$1/_ping"; }
+ping() { remote curl -fsS --noproxy '*' -m 10 --cacert "$team/ca.pem" -H "Authorization: Bearer $token" "https://127.0.0.1:$1/_ping"; }
 shoal swarm ca --rotate
 is OK ping 7443
 shoal access open --port 7444
