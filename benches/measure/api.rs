@@ -51,7 +51,8 @@ impl Api {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
+    /// One request to a path without a version.
+    pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
         let stream = UnixStream::connect(&self.socket).await;
         let stream =
             stream.with_context(|| format!("failed to connect to `{}`", self.socket.display()))?;

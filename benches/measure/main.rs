@@ -17,6 +17,7 @@
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
 //! cargo xtask bench release [shoal|swarm] [TIMES]  from a changed line of a small site to its new answer
 //! cargo xtask bench lookups [SERVICES]  one of 3,000 services by its name, and the list of all
+//! cargo xtask bench access [ROUNDS]     a deployer's requests beside an admin's, with 1,000 grants; needs curl
 //! cargo xtask bench agents [AGENTS]     5,000 agents with 150,000 tasks but no containers; then the leader is killed
 //! cargo xtask bench idle [five|growing] CPU time of five idle nodes beside Swarm's, and of each of 5, 15 and 30
 //! cargo xtask bench growth [TIMES]      a new service and a new task, beside 10, 1,000 and 3,000 services
@@ -32,6 +33,7 @@
 //!
 //! Needs root. Everything that it makes is removed, also when it fails.
 
+mod access;
 mod agents;
 mod api;
 mod beside;
@@ -83,6 +85,7 @@ async fn main() -> Result<()> {
     let part = parts.first().copied();
     println!("load before: {}", std::fs::read_to_string("/proc/loadavg")?.trim());
     match name.as_str() {
+        "access" => access::measure(times).await?,
         "beside" => beside::measure(&parts, times).await?,
         "cluster" => cluster::measure(part, times).await?,
         "failover" => failover::measure(times).await?,

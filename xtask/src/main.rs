@@ -71,7 +71,7 @@ usage: cargo xtask COMMAND
                    run a fuzz target on one input
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, floating, busy, run, dockerfile, images, overlay [traffic|rolling|requests|tables],
-                   idle [five|growing], growth, agents [AGENTS], release [shoal|swarm] [TIMES],
+                   idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
   bench dashboard  the dashboard in Chromium, with 10,000 tasks and with 5,000 lines of log a second
@@ -442,7 +442,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
         | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" | "idle"
-        | "growth" | "floating" | "release" => {
+        | "access" | "growth" | "floating" | "release" => {
             return run(report::measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
