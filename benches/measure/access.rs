@@ -22,6 +22,8 @@ const GRANTS: usize = 100;
 const STACKS_PER_GRANT: usize = 10;
 /// The services of the stack, which all callers see.
 const SERVICES: usize = 20;
+const NETWORK: &str = "shop_default";
+const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// Each request's title, method and path.
 const REQUESTS: [(&str, &str, &str); 4] = [
@@ -50,6 +52,8 @@ pub(crate) async fn measure(rounds: Option<usize>) -> Result<()> {
 async fn compare(hosts: &Hosts, rounds: usize) -> Result<()> {
     for name in ["manager1", "manager2"] {
         hosts.host(name)?.shoal(["init"]).await?;
+        let network = json!({ "Name": NETWORK, "Driver": "overlay", "Labels": { STACK_LABEL: "shop" } });
+        hosts.api(name)?.call(Method::POST, "/networks/create", &network).await?;
         for number in 0..SERVICES {
             hosts.api(name)?.declare(&service(&format!("shop_{number}"))).await?;
         }
@@ -60,7 +64,8 @@ async fn compare(hosts: &Hosts, rounds: usize) -> Result<()> {
         .flat_map(|caller| (0..REQUESTS.len()).map(move |request| (caller, request)))
         .collect();
     let times = send(hosts, &callers, &turns).await?;
-    let mut series: Vec<[Series; REQUESTS.len()]> = callers.iter().map(|_| Default::default()).collect();
+    let mut series: Vec<[Series; REQUESTS.len()]> =
+        callers.iter().map(|_| Default::default()).collect();
     let warm_up = WARM_UP_ROUNDS * callers.len() * REQUESTS.len();
     for ((caller, request), time) in turns.into_iter().zip(times).skip(warm_up) {
         series[caller][request].push(time);
@@ -88,7 +93,8 @@ async fn callers(hosts: &Hosts) -> Result<Vec<Caller>> {
     // The stack that is asked for comes last, so that a search through the grants takes longest.
     let last = GRANTS * STACKS_PER_GRANT - 1;
     let stack = |number| if number == last { "shop".to_owned() } else { format!("team{number}") };
-    let grant = |at| deployer((at * STACKS_PER_GRANT..(at + 1) * STACKS_PER_GRANT).map(stack).collect());
+    let grant =
+        |at| deployer((at * STACKS_PER_GRANT..(at + 1) * STACKS_PER_GRANT).map(stack).collect());
     let logins = [
         ("port: admin", vec![json!({ "Role": "admin" })]),
         ("port: deployer of one stack", vec![deployer(vec!["shop".to_owned()])]),
@@ -103,7 +109,9 @@ async fn callers(hosts: &Hosts) -> Result<Vec<Caller>> {
         callers.push(Caller { name, baseline: 0, origin, login });
     }
     let baseline = callers.len();
-    for (name, host) in [("socket: no users", "manager2"), ("socket: 1,000 users, audit", "manager1")] {
+    for (name, host) in
+        [("socket: no users", "manager2"), ("socket: 1,000 users, audit", "manager1")]
+    {
         let login = format!("unix-socket = {:?}", hosts.host(host)?.socket());
         callers.push(Caller { name, baseline, origin: format!("http://{host}"), login });
     }
@@ -120,19 +128,25 @@ async fn token(api: &Api, name: &str, grants: Vec<Value>) -> Result<String> {
 fn service(name: &str) -> Value {
     json!({
         "Name": name,
-        "Labels": { "com.docker.stack.namespace": "shop" },
-        "TaskTemplate": { "ContainerSpec": { "Image": IMAGE } },
+        "Labels": { STACK_LABEL: "shop" },
+        "TaskTemplate": { "ContainerSpec": { "Image": IMAGE }, "Networks": [{ "Target": NETWORK }] },
         "Mode": { "Replicated": { "Replicas": 0 } },
     })
 }
 
 /// Sends each request as its caller, and returns the times that they took.
-async fn send(hosts: &Hosts, callers: &[Caller], turns: &[(usize, usize)]) -> Result<Vec<Duration>> {
+async fn send(
+    hosts: &Hosts,
+    callers: &[Caller],
+    turns: &[(usize, usize)],
+) -> Result<Vec<Duration>> {
     let body = service("shop_new").to_string();
     let mut calls = Vec::new();
     for (caller, request) in turns {
-        let (Caller { origin, login, .. }, (_, method, path)) = (&callers[*caller], REQUESTS[*request]);
-        let mut call = format!("url = \"{origin}{path}\"\nrequest = {method}\n{login}\nnoproxy = \"*\"\n");
+        let (Caller { origin, login, .. }, (_, method, path)) =
+            (&callers[*caller], REQUESTS[*request]);
+        let mut call =
+            format!("url = \"{origin}{path}\"\nrequest = {method}\n{login}\nnoproxy = \"*\"\n");
         call += "output = /dev/null\nwrite-out = \"%{http_code} %{time_total}\\n\"\n";
         if method == "POST" {
             writeln!(call, "header = \"Content-Type: application/json\"\ndata = {body:?}")?;

@@ -14,8 +14,9 @@
 //!   and the overlay, and the simulation has an implementation of its own.
 //! * `linux/events.rs` passes the events of the manager to the node's history.
 //! * `linux/disk.rs` watches for a nearly full disk. It removes only what can be made again.
+//! * `audit` says whether this manager records requests, and sends its audit log to receivers.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
-//! * `ops` implements the API's four interfaces with the lifecycle and the manager. `linux/bulk_port.rs` hands the
+//! * `ops` implements the API's other interfaces with the lifecycle and the manager. `linux/bulk_port.rs` hands the
 //!   questions of managers to `shoal_queries`.
 //!
 //! # What it never does

@@ -186,6 +186,7 @@ async fn redeem_invitation(api: Api, call: V1<(), wire::Redemption>) -> ApiResul
     let certificate = CredentialDigest::of_certificate(&der);
     let invitation = CredentialDigest::of_invitation(&invitation);
     let view = ask_for_stranger(&api, RedeemInvitation { invitation, certificate, device }).await?;
+    note_login(&api, &view, certificate.id());
     await_login(&api, &certificate).await;
     Ok(wire::Whoami {
         login: Some(wire::LoginKind::Certificate),
@@ -198,12 +199,23 @@ async fn redeem_link(api: Api, call: V1<(), wire::LinkCode>) -> ApiResult<wire::
     let (token, session) = new_token(&api).await?;
     let link = CredentialDigest::of_link(&call.body.code);
     let view = ask_for_stranger(&api, RedeemBrowserLink { link, session }).await?;
+    note_login(&api, &view, session.id());
     await_login(&api, &session).await;
     Ok(wire::Session {
         token,
         expires_at: expiry_of(&view, session.id()),
         name: view.identity.name,
     })
+}
+
+/// Tells the audit log who has logged in.
+pub(super) fn note_login(api: &Api, view: &IdentityView, id: CredentialId) {
+    let credential = view.credentials.iter().find(|found| found.id == id);
+    api.audit.logged_in(
+        &view.identity.name,
+        id,
+        credential.and_then(|found| found.subject.as_deref()),
+    );
 }
 
 /// The text of a new token, and its digest. It is worth nothing until the leader has stored that.

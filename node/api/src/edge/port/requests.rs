@@ -102,7 +102,8 @@ impl Requests {
     }
 
     async fn answer(self: &Arc<Self>, peer: &Peer, request: Request) -> ApiResult {
-        check_origin(request.headers())?;
+        check_origin(request.headers())
+            .inspect_err(|_| self.refused(peer.address, "other site"))?;
         if request.uri().path().starts_with(LOGIN_PREFIX) {
             return Ok(last(self.log_in(peer.address, request).await?));
         }
@@ -112,12 +113,13 @@ impl Requests {
             if is_page {
                 return Ok(last(self.show_page(request, None).await));
             }
+            self.refused(peer.address, "no credential");
             return Err(ApiError::new(
                 StatusCode::UNAUTHORIZED,
                 "this needs a login: use `shoal user login`, or set `SHOAL_TOKEN`",
             ));
         };
-        let login = self.authenticate(&digest)?;
+        let login = self.authenticate(&digest, peer.address)?;
         peer.log_in(&login, &self.slots)?;
         if is_page {
             return Ok(self.show_page(request, Some(self.connector(digest, peer.address))).await);
@@ -125,12 +127,22 @@ impl Requests {
         Ok(self.call_api(&login, peer.address, request).await)
     }
 
-    fn authenticate(&self, digest: &CredentialDigest) -> ApiResult<Authenticated> {
+    fn refused(&self, address: SocketAddr, reason: &'static str) {
+        crate::audit::stranger_refused(&self.api, Some(address), reason);
+    }
+
+    fn authenticate(
+        &self,
+        digest: &CredentialDigest,
+        address: SocketAddr,
+    ) -> ApiResult<Authenticated> {
         self.api.control.authenticate(digest).map_err(|refused| {
-            let status = match refused {
-                LoginRefusal::Unknown | LoginRefusal::Expired => StatusCode::UNAUTHORIZED,
-                LoginRefusal::OutOfTouch => StatusCode::SERVICE_UNAVAILABLE,
+            let (status, reason) = match refused {
+                LoginRefusal::Unknown => (StatusCode::UNAUTHORIZED, "unknown credential"),
+                LoginRefusal::Expired => (StatusCode::UNAUTHORIZED, "expired credential"),
+                LoginRefusal::OutOfTouch => (StatusCode::SERVICE_UNAVAILABLE, "no leader"),
             };
+            self.refused(address, reason);
             ApiError::new(status, refused.to_string())
         })
     }
@@ -150,6 +162,7 @@ impl Requests {
     /// The body is read before the request waits for its turn, so a slow client holds up nobody.
     async fn log_in(&self, address: SocketAddr, request: Request) -> ApiResult {
         if !self.attempts.admits(address.ip(), Instant::now()) {
+            self.refused(address, "too many logins");
             let message = "too many logins from this address: wait a few seconds";
             return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
@@ -176,7 +189,9 @@ impl Requests {
         let answer: Answer = Arc::new(move |request| {
             let this = Arc::clone(&this);
             Box::pin(async move {
-                match request.and_then(|request| Ok((this.authenticate(&digest)?, request))) {
+                match request
+                    .and_then(|request| Ok((this.authenticate(&digest, address)?, request)))
+                {
                     Ok((login, request)) => this.call_api(&login, address, request).await,
                     Err(err) => refusal(err),
                 }
