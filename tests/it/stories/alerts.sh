@@ -148,7 +148,9 @@ shortages() {
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 services() {
     echo 500 >broken.status
+    echo 500 >records.status
     shoal alert add "http://$server/broken" --name broken --wait 0s
+    shoal audit send "http://$server/records"
     create slow --mode replicated-job -l 'shoal.schedule=@every 2s' "${out[@]}" busybox sh -c 'until test -e /out/go; do sleep 1; done'
     create bad --mode replicated-job -l 'shoal.schedule=@every 5s' --restart-condition none "${out[@]}" busybox test -e /out/go
     create crasher --restart-delay 100ms "${out[@]}" busybox sh -c 'test -e /out/go && exec sleep 9999'
@@ -177,9 +179,10 @@ services() {
     began certificate_not_renewed shop.example.com
     began backup_late data
     began alerts_undelivered cluster
+    began audit_failing cluster
 
     touch out/go
-    rm broken.status
+    rm broken.status records.status
     update --env-add CALM=1 greedy
     update --env-rm BAD pause
     update --env-add GOOD=1 rollback
@@ -200,6 +203,7 @@ services() {
     ended certificate_not_renewed shop.example.com
     ended backup_late data
     ended alerts_undelivered cluster
+    ended audit_failing cluster
     # The receiver that was broken is told what it has missed.
     soon grep -q '^began crash_loop crasher' broken.alerts
 }
