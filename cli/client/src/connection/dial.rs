@@ -194,6 +194,11 @@ impl Dialer {
         matches!(self.way, Transport::Unix(_))
     }
 
+    /// Whether the daemon is reached at a port, and not at one of its sockets.
+    pub(crate) fn is_tcp(&self) -> bool {
+        matches!(self.way, Transport::Tcp { .. } | Transport::Port { .. })
+    }
+
     /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
     pub(crate) fn remote_shoal(&self, words: &str) -> Option<Command> {
         let Transport::Ssh { relay, client: Some(client) } = &self.way else { return None };

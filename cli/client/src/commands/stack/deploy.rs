@@ -3,7 +3,7 @@
 use super::builds::DueBuild;
 use super::files::{self, Loaded};
 use super::objects::warn;
-use super::{builds, exposure, images, readiness, release, rights, summary, watch};
+use super::{builds, exposure, image_names, images, readiness, release, rights, summary, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -41,6 +41,7 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     if let Some(text) = &args.promote_after {
         set_promotion(&mut loaded.stack, text)?;
     }
+    image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile is not overwritten.
     let (before, present, due) = tokio::try_join!(
         newest_version(client, &name),

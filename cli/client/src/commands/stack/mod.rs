@@ -11,6 +11,7 @@ mod discovery;
 mod edit;
 mod exposure;
 mod files;
+mod image_names;
 mod images;
 mod objects;
 mod outcome;

@@ -1,0 +1,106 @@
+//! Gives the images that a stack builds names of that stack, unless an admin deploys it.
+//!
+//! The daemon lets others build under no other name. So a file works unchanged for everybody, and under any stack's name.
+
+use super::images::exists;
+use crate::client::Client;
+use crate::commands::build::name_in_stack;
+use crate::error::Result;
+use futures_util::future::join_all;
+use shoal_compose::{LABEL_IMAGE, Stack};
+use shoal_model::reference::Reference;
+use shoal_wire::docker::mount::MountType;
+use shoal_wire::v1::identity::WHOAMI;
+use std::collections::BTreeMap;
+
+/// The new names of images, by those in the files.
+type Names = BTreeMap<Reference, String>;
+
+/// Renames the images if the user needs that. With `no_build`, only those that were built for the stack before.
+pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) -> Result<()> {
+    let builds = stack.services.iter().any(|service| service.build.is_some());
+    if !builds || is_admin(client).await? {
+        return Ok(());
+    }
+    let mut names = built_names(stack)?;
+    if no_build {
+        let found = join_all(names.values().map(|name| exists(client, name))).await;
+        names = names.into_iter().zip(found).filter_map(|(name, is)| is.then_some(name)).collect();
+    }
+    rename(stack, &names);
+    Ok(())
+}
+
+async fn is_admin(client: &Client) -> Result<bool> {
+    // Whoever reaches a daemon's own socket is root.
+    if !client.dialer.is_tcp() {
+        return Ok(true);
+    }
+    match client.v1(&WHOAMI, &[]).send().await {
+        Err(error) if error.is_not_found() => Ok(true),
+        answer => Ok(answer?.admin),
+    }
+}
+
+fn built_names(stack: &Stack) -> Result<Names> {
+    let tags =
+        stack.services.iter().flat_map(|service| &service.build).flat_map(|build| &build.tags);
+    let mut names = Names::new();
+    for tag in tags {
+        // The daemon refuses what is not a name.
+        if let Ok(name) = Reference::parse(tag) {
+            names.insert(name, name_in_stack(&stack.name, tag)?);
+        }
+    }
+    Ok(names)
+}
+
+fn rename(stack: &mut Stack, names: &Names) {
+    let renamed = |image: &mut String| {
+        if let Some(new) = Reference::parse(image).ok().and_then(|name| names.get(&name)) {
+            image.clone_from(new);
+        }
+    };
+    for service in &mut stack.services {
+        let container = &mut service.spec.task_template.container_spec;
+        renamed(&mut container.image);
+        for mount in
+            container.mounts.iter_mut().filter(|mount| mount.kind == Some(MountType::Image))
+        {
+            renamed(&mut mount.source);
+        }
+        service.spec.labels.get_mut(LABEL_IMAGE).into_iter().for_each(renamed);
+        service.build.iter_mut().flat_map(|build| &mut build.tags).for_each(renamed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_compose::{Build, Service};
+    use shoal_wire::docker::service::ServiceSpec;
+
+    fn service(image: &str, is_built: bool) -> Service {
+        let mut spec = ServiceSpec::default();
+        spec.labels.insert(LABEL_IMAGE.to_owned(), image.to_owned());
+        image.clone_into(&mut spec.task_template.container_spec.image);
+        let build = is_built.then(|| Build { tags: vec![image.to_owned()], ..Build::default() });
+        let (name, place, dependencies) = Default::default();
+        Service { name, place, spec, dependencies, build, pull: None }
+    }
+
+    #[test]
+    fn all_services_follow_an_image_that_is_built_to_its_new_name() {
+        let services =
+            vec![service("app", true), service("app:latest", false), service("redis", false)];
+        let mut stack = Stack { name: "pr-7".to_owned(), services, ..Stack::default() };
+        let names = built_names(&stack).unwrap();
+        rename(&mut stack, &names);
+        let own = "stack.invalid/pr-7/app:latest";
+        for (service, expected) in stack.services.iter().zip([own, own, "redis"]) {
+            assert_eq!(service.image(), expected);
+            assert_eq!(service.spec.task_template.container_spec.image, expected);
+        }
+        assert_eq!(stack.services[0].build.as_ref().unwrap().tags, [own]);
+    }
+}
