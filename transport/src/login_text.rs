@@ -15,6 +15,11 @@ pub fn token(pin: &str, secret: &str) -> String {
     format!("{TOKEN_PREFIX}{pin}_{secret}")
 }
 
+/// The audience that a CI system must put into a job's token for the cluster with this pin.
+pub fn audience(pin: &str) -> String {
+    format!("shoal:{pin}")
+}
+
 /// The pin in a token. `None` if the text is no whole token.
 pub fn pin_of_token(text: &str) -> Option<&str> {
     let (pin, secret) = text.strip_prefix(TOKEN_PREFIX)?.split_once('_')?;

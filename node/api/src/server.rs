@@ -109,6 +109,7 @@ impl ApiServer {
                 status: options.status,
                 version: options.version.into(),
                 git_commit: options.git_commit.into(),
+                issuers: Arc::default(),
                 turns: Arc::new(Turns::new()),
                 stopping: CancellationToken::new(),
             },

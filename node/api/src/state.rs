@@ -27,6 +27,8 @@ pub(crate) struct Api {
     pub(crate) status: Arc<dyn StatusOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,
+    /// The keys of the providers of OpenID Connect.
+    pub(crate) issuers: Arc<shoal_oidc::Issuers>,
     pub(crate) turns: Arc<Turns>,
     /// Ends streams that would otherwise outlive the server.
     pub(crate) stopping: CancellationToken,

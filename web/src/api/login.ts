@@ -58,10 +58,10 @@ export const providers = (signal: AbortSignal) =>
 export function logInWith(provider: string) {
   const body = { Provider: provider };
   request<V1["BrowserLogin"]>("POST", "/shoal/v1/login/browser/begin", { body })
-    .then(({ Url, Flow }) => {
+    .then(({ URL: address, Flow }) => {
       sessionStorage.setItem("flow", Flow);
       sessionStorage.setItem("place", location.hash);
-      location.assign(Url);
+      location.assign(address);
     })
     .catch(fail);
 }

@@ -12,6 +12,9 @@ pub(crate) enum AccessCommand {
     Close,
     /// Show the settings, and whether each manager listens
     Show(FormatArgs),
+    /// Manage the providers of OpenID Connect through which people and CI jobs log in
+    #[command(subcommand)]
+    Provider(super::provider::ProviderCommand),
 }
 
 #[derive(Debug, Args)]

@@ -25,6 +25,7 @@ pub(crate) mod network;
 pub(crate) mod one_off;
 mod output;
 pub(crate) mod playground;
+pub(crate) mod provider;
 pub(crate) mod resources;
 pub(crate) mod route;
 pub(crate) mod secret;

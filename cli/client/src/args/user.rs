@@ -9,6 +9,8 @@ use shoal_wire::v1::identity::Role;
 pub(crate) enum UserCommand {
     /// Print a single-use link for a new user; without a role, for another computer of a user
     Invite(InviteArgs),
+    /// Add a user for people or CI jobs that log in through a provider of OpenID Connect
+    Add(AddUserArgs),
     /// Log this computer in to a cluster, and make it the current context
     Login(LoginArgs),
     /// End this computer's login, and remove its context
@@ -101,7 +103,7 @@ pub(crate) struct InviteArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArgs {
-    /// The link of an invitation; `-` reads it from standard input
+    /// The link of an invitation, or the address that `user add` prints; `-` reads it from standard input
     pub(crate) link: String,
     /// The name of the new context (default: the cluster's host name)
     #[arg(long, value_name = "CONTEXT")]
@@ -109,4 +111,45 @@ pub(crate) struct LoginArgs {
     /// Reach the cluster here, instead of at the address in the link
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) address: Option<String>,
+    #[command(flatten)]
+    pub(crate) through: ProviderLoginArgs,
+}
+
+// A login without an invitation.
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct ProviderLoginArgs {
+    /// The provider at which you have your account, if the cluster has several
+    #[arg(long, conflicts_with = "ci")]
+    pub(crate) provider: Option<String>,
+    /// Log a CI job in, with the token in $SHOAL_ID_TOKEN or that of GitHub Actions
+    #[arg(long)]
+    pub(crate) ci: bool,
+    /// The user to log in as, if several fit
+    #[arg(long = "as", value_name = "USER")]
+    pub(crate) user: Option<String>,
+    /// Print the session's token for $SHOAL_TOKEN, and store no context
+    #[arg(long, conflicts_with = "name")]
+    pub(crate) print_token: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddUserArgs {
+    pub(crate) name: String,
+    /// The provider that vouches for it, from `access provider ls`
+    #[arg(long)]
+    pub(crate) provider: String,
+    /// The person's id at the provider; a refused login shows it
+    #[arg(long, required_unless_present = "claims")]
+    pub(crate) subject: Option<String>,
+    /// A claim that the token must have, such as groups=shop or repository_id=123
+    #[arg(long = "claim", value_name = "NAME=VALUE")]
+    pub(crate) claims: Vec<String>,
+    #[command(flatten)]
+    pub(crate) grant: GrantArgs,
+    /// How long each login lasts (default: 12h for people, 30m for jobs)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) session: Option<String>,
+    /// When the user loses all access, such as 30d (default: never)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) expires: Option<String>,
 }

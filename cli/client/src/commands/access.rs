@@ -15,6 +15,7 @@ const COLUMNS: &[Column] =
 pub(crate) async fn dispatch(client: &Client, command: AccessCommand) -> Result<()> {
     match command {
         AccessCommand::Open(args) => open(client, args).await,
+        AccessCommand::Provider(command) => super::provider::dispatch(client, command).await,
         AccessCommand::Close => {
             let report = client.v1(&CLOSE, &[]).send().await?;
             require_all(&report, ListenerState::Closed, "may still listen")?;

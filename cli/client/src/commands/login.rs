@@ -1,14 +1,14 @@
 //! `shoal user login` and `logout`: the contexts that lead to an access port.
 
 use crate::args::GlobalFlags;
-use crate::args::user::LoginArgs;
+use crate::args::user::{LoginArgs, ProviderLoginArgs};
 use crate::client::Client;
 use crate::commands::context::{check_free, forget, warn_of_variable};
 use crate::commands::print;
 use crate::connection::access_port::PortAccess;
 use crate::connection::context::{self, Context};
 use crate::connection::dial::{Dialer, Endpoint};
-use crate::connection::{choice, config, current_context, tls};
+use crate::connection::{choice, config, current_context, default_endpoint, tls};
 use crate::error::{CliError, Result};
 use crate::render::identities;
 use crate::wait::retry;
@@ -18,9 +18,9 @@ use shoal_model::Timestamp;
 use shoal_model::error::{chain, printable};
 use shoal_transport::ca::site::client_certificate;
 use shoal_transport::files::pem;
-use shoal_transport::login_text::Link;
+use shoal_transport::login_text::{Link, pin_of_token};
 use shoal_wire::v1::ErrorCode;
-use shoal_wire::v1::identity::{LOG_OUT, REDEEM_INVITATION, Redemption, WHOAMI};
+use shoal_wire::v1::identity::{LOG_OUT, LoginKind, REDEEM_INVITATION, Redemption, WHOAMI};
 use shoal_wire::v1::port::SHOW;
 use std::time::SystemTime;
 
@@ -29,10 +29,12 @@ const NAME_CHARS_MAX: usize = 64;
 pub(super) async fn login(args: LoginArgs) -> Result<()> {
     let link = read_link(&args)?;
     let (Some(pin), Some(invitation)) = (link.pin.clone(), link.invitation.clone()) else {
-        return Err(CliError::refused(
-            "this is only an address: ask an admin for the link that `shoal user invite` prints",
-        ));
+        return through_provider(&link, &args).await;
     };
+    if args.through != ProviderLoginArgs::default() {
+        let text = "an invitation needs no provider: leave out `--provider`, `--ci`, `--as` and `--print-token`";
+        return Err(CliError::Usage(text.to_owned()));
+    }
     let name = context_name(&link, args.name.as_deref()).await?;
     let own = client_certificate(Timestamp::from(SystemTime::now()));
     let own =
@@ -52,6 +54,27 @@ pub(super) async fn login(args: LoginArgs) -> Result<()> {
     print(&identities::caller(&me))?;
     eprintln!("Docker's client can use this login too: docker --context {name} stack ls");
     Ok(())
+}
+
+async fn through_provider(link: &Link, args: &LoginArgs) -> Result<()> {
+    let name = if args.through.print_token {
+        None
+    } else {
+        Some(context_name(link, args.name.as_deref()).await?)
+    };
+    let session = super::provider_login::session(&stranger(link)?, link, &args.through).await?;
+    // Such a text goes into a variable, and its pin decides who gets the job's requests.
+    let pin = pin_of_token(&session.token);
+    if pin.is_none() || link.pin.as_deref().is_some_and(|own| Some(own) != pin) {
+        return Err(CliError::refused("the cluster's answer has no token of this cluster"));
+    }
+    eprintln!(
+        "This session of `{}` expires {}.",
+        printable(&session.name, NAME_CHARS_MAX),
+        identities::expiry(Some(&session.expires_at))
+    );
+    let Some(name) = name else { return print(&format!("{}\n", session.token)) };
+    save(Context::new(&name, &endpoint(link, PortAccess::Token(session.token)))?, &name).await
 }
 
 /// The link or the address on the command line, led to `--address`.
@@ -123,6 +146,9 @@ pub(super) async fn save(mut context: Context, name: &str) -> Result<()> {
 
 pub(super) async fn logout(flags: &GlobalFlags) -> Result<()> {
     let name = current_context(flags);
+    if name == context::DEFAULT && default_endpoint(flags).port.is_some() {
+        return end_session(&Client::new(flags)?.of_cluster()).await;
+    }
     if name == context::DEFAULT || Context::load(&name)?.endpoint().port.is_none() {
         return Err(CliError::Refused(format!(
             "the context `{name}` is not a login: choose one from `shoal context ls` with `--context`"
@@ -139,4 +165,14 @@ pub(super) async fn logout(flags: &GlobalFlags) -> Result<()> {
     }
     eprintln!("Logged out, and removed the context `{name}`.");
     Ok(())
+}
+
+/// Ends the session in `SHOAL_TOKEN`. A lasting token there may be shared by many jobs, and stays.
+async fn end_session(client: &Client) -> Result<()> {
+    if client.v1(&WHOAMI, &[]).send().await?.login != Some(LoginKind::Session) {
+        return Err(CliError::refused(
+            "SHOAL_TOKEN holds no session, but a token: an admin ends that with `shoal token rm`",
+        ));
+    }
+    client.v1(&LOG_OUT, &[]).send().await
 }

@@ -40,6 +40,8 @@ mod pin;
 mod placement;
 mod plan;
 mod progress;
+mod provider;
+mod provider_login;
 mod prune;
 mod reach;
 mod reasons;

@@ -2,7 +2,7 @@
 
 use crate::args::FormatArgs;
 use crate::args::alert::TableArgs;
-use crate::args::user::{GrantArgs, InviteArgs, TokenCommand, UserCommand};
+use crate::args::user::{AddUserArgs, GrantArgs, InviteArgs, TokenCommand, UserCommand};
 use crate::client::{Client, protocol};
 use crate::commands::{for_each, print, print_objects};
 use crate::error::{CliError, Result};
@@ -10,7 +10,10 @@ use crate::render::identities;
 use crate::render::list::ListStyle;
 use crate::spec::parse;
 use crate::wait::retry;
+use shoal_model::access::oidc::SUBJECT;
 use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};
+use std::collections::BTreeMap;
 use shoal_wire::v1::identity::{
     CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewToken, REMOVE_TOKEN,
     REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, TOKENS, USER, USERS, WHOAMI,
@@ -19,6 +22,7 @@ use shoal_wire::v1::identity::{
 pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()> {
     match command {
         UserCommand::Invite(args) => invite(client, args).await,
+        UserCommand::Add(args) => add(client, args).await,
         UserCommand::Grant { name, grant } => {
             let grant = required_grant(grant)?;
             show_grants(&client.v1(&GRANT, &[&name]).body(&grant).send().await?)
@@ -87,6 +91,40 @@ pub(super) async fn whoami(client: &Client, format: &FormatArgs) -> Result<()> {
         Some("json") => print(&(serde_json::to_string(&me).map_err(protocol)? + "\n")),
         Some(_) => print_objects(&[me], format),
     }
+}
+
+async fn add(client: &Client, args: AddUserArgs) -> Result<()> {
+    let new = NewProviderUser {
+        claims: claims(args.subject.as_deref(), &args.claims)?,
+        grants: vec![required_grant(args.grant)?],
+        session_seconds: seconds("--session", args.session.as_deref())?,
+        expires_seconds: seconds("--expires", args.expires.as_deref())?,
+        name: args.name,
+    };
+    let added = client.v1(&ADD_PROVIDER_USER, &[&args.provider]).body(&new).send().await?;
+    let name = &new.name;
+    match added.r#type {
+        ProviderType::People => eprintln!("Added `{name}`. Give `shoal user login` this address:"),
+        ProviderType::GitHub => eprintln!("Added `{name}`. Give its jobs this address:"),
+        ProviderType::GitLab | ProviderType::Ci => eprintln!(
+            "Added `{name}`. The tokens of its jobs need the audience {}\nGive the jobs this address:",
+            added.audience
+        ),
+    }
+    print(&format!("{}\n", added.address))
+}
+
+/// A claim that is given twice is refused, because dropping one would let in more than was asked for.
+fn claims(subject: Option<&str>, pairs: &[String]) -> Result<BTreeMap<String, String>> {
+    let mut claims = BTreeMap::from_iter(subject.map(|text| (SUBJECT.to_owned(), text.to_owned())));
+    for pair in pairs {
+        let invalid = |problem| parse::invalid("--claim", pair, problem);
+        let (name, value) = pair.split_once('=').ok_or_else(|| invalid("expected NAME=VALUE"))?;
+        if claims.insert(name.to_owned(), value.to_owned()).is_some() {
+            return Err(invalid("this claim has a value already: add a user for each value"));
+        }
+    }
+    Ok(claims)
 }
 
 async fn invite(client: &Client, args: InviteArgs) -> Result<()> {

@@ -29,6 +29,7 @@ pub mod placement;
 pub mod plan;
 pub mod port;
 pub mod progress;
+pub mod provider;
 pub mod replacement;
 pub mod restore;
 pub mod review;

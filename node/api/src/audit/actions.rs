@@ -12,7 +12,7 @@ use shoal_wire::v1::audit::AuditKind::{
 };
 
 /// The first segments of the paths that change the audit log, or who may log in.
-const ALWAYS: [&str; 5] = ["audit", "access", "access-tokens", "allowances", "users"];
+const ALWAYS: [&str; 6] = ["providers", "audit", "access", "access-tokens", "allowances", "users"];
 /// The route behind which the names of images hide their verbs.
 const IMAGE_VERBS: &str = "* /images/{}";
 
@@ -28,6 +28,9 @@ const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("POST /grpc", Read, "connect to builder"),
     ("* /", Read, "connect to builder"),
     ("POST /session", Read, "open build session"),
+    ("POST /providers", Write, "add provider"),
+    ("DELETE /providers/{}", Write, "remove provider"),
+    ("POST /providers/{}/users", Write, "add user of provider"),
     ("POST /commit", Write, "commit container"),
     ("POST /configs/create", Write, "create config"),
     ("POST /configs/{}/update", Write, "update config"),

@@ -110,7 +110,7 @@ async fn create_token(api: Api, call: V1<(), wire::NewToken>) -> ApiResult<wire:
     Ok(wire::CreatedToken { token, host: format!("tcp://{authority}"), expires_at })
 }
 
-fn new_identity(
+pub(super) fn new_identity(
     name: String,
     kind: IdentityKind,
     grants: &[wire::Grant],
@@ -242,13 +242,13 @@ fn new_secret() -> String {
 }
 
 /// The port, and the first way to it.
-async fn open_port(api: &Api) -> ApiResult<(PortView, String)> {
+pub(super) async fn open_port(api: &Api) -> ApiResult<(PortView, String)> {
     let port = ask(api, GetAccessPort).await?;
     let authority = port.authorities().into_iter().next().filter(|_| port.is_open);
     Ok((port, authority.ok_or_else(closed)?))
 }
 
-fn closed() -> RpcError {
+pub(super) fn closed() -> RpcError {
     let message = "nobody can log in while the access port is closed: run `shoal access open`";
     RpcError::new(ErrorCode::FailedPrecondition, message)
 }

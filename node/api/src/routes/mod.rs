@@ -37,6 +37,8 @@ mod observe;
 mod one_offs;
 mod peers;
 mod placement;
+mod provider_logins;
+mod providers;
 mod reach;
 mod recovery;
 mod repositories;
@@ -85,6 +87,8 @@ pub(crate) fn table() -> Vec<Route> {
         entrance::routes,
         events::routes,
         identities::routes,
+        providers::routes,
+        provider_logins::routes,
         image_commit::routes,
         image_push::routes,
         image_transfer::routes,

@@ -1,0 +1,224 @@
+//! The providers of OpenID Connect, their users, and logins through them. See docs/reference/single-sign-on.md.
+
+use super::endpoint::{Endpoint, Method};
+use super::identity::Grant;
+use crate::define::{objects, words};
+use std::collections::BTreeMap;
+
+pub const PROVIDERS: Endpoint<Vec<Provider>> =
+    Endpoint::new(Method::Get, "/providers", "Lists the providers of OpenID Connect, by name.");
+
+pub const ADD_PROVIDER: Endpoint<AddedProvider, (), NewProvider> = Endpoint::new(
+    Method::Post,
+    "/providers",
+    "Adds a provider of OpenID Connect, once this manager has read its keys. No answer has its secret.",
+)
+.status(201);
+
+pub const REMOVE_PROVIDER: Endpoint<(), RemoveProviderQuery> =
+    Endpoint::new(Method::Delete, "/providers/{name}", "Removes a provider of OpenID Connect.");
+
+pub const ADD_PROVIDER_USER: Endpoint<AddedProviderUser, (), NewProviderUser> = Endpoint::new(
+    Method::Post,
+    "/providers/{name}/users",
+    "Adds a user for the people or jobs whose tokens from this provider have certain claims.",
+)
+.status(201);
+
+pub const LOGIN_PROVIDERS: Endpoint<Vec<LoginProvider>> =
+    Endpoint::new(Method::Get, "/login/providers", "Lists the providers through which people log in.");
+
+pub const BEGIN_BROWSER_LOGIN: Endpoint<BrowserLogin, (), LoginChoice> = Endpoint::new(
+    Method::Post,
+    "/login/browser/begin",
+    "Begins a login in a browser. The provider sends the browser back to the dashboard.",
+);
+
+pub const FINISH_BROWSER_LOGIN: Endpoint<ProviderSession, (), BrowserReturn> = Endpoint::new(
+    Method::Post,
+    "/login/browser/finish",
+    "Trades the code with which a browser has come back for a session.",
+);
+
+pub const BEGIN_DEVICE_LOGIN: Endpoint<DeviceLogin, (), LoginChoice> = Endpoint::new(
+    Method::Post,
+    "/login/device/begin",
+    "Begins a login that its person confirms at the provider, in any browser.",
+);
+
+pub const POLL_DEVICE_LOGIN: Endpoint<DeviceProgress, (), DevicePoll> = Endpoint::new(
+    Method::Post,
+    "/login/device/poll",
+    "Asks whether a login has been confirmed, and opens its session if so.",
+);
+
+pub const LOG_IN_JOB: Endpoint<ProviderSession, (), JobToken> =
+    Endpoint::new(Method::Post, "/login/job", "Trades the token of a CI job for a session, once.");
+
+words! {
+    /// Whom a provider vouches for: people, or the jobs of GitHub Actions, of GitLab or of another CI system.
+    pub enum ProviderType {
+        People = "people",
+        GitHub = "github",
+        GitLab = "gitlab",
+        Ci = "ci",
+    }
+}
+
+objects! {
+    /// A provider to add.
+    pub struct NewProvider {
+        name: String,
+        r#type: ProviderType,
+        /// The URL in the claim `iss` of its tokens. The default is that of github.com or gitlab.com, for those types.
+        issuer: Option<String>,
+        /// The cluster's id at a provider for people.
+        #[serde(rename = "ClientID")]
+        client_id: Option<String>,
+        client_secret: Option<String>,
+        /// What logins of people ask for, besides `openid`. The default is `email`.
+        scopes: Option<Vec<String>>,
+        /// Authorities that are trusted for its TLS besides those of the system, as PEM.
+        #[serde(rename = "CA")]
+        ca: Option<String>,
+        /// A provider with this name, type and issuer gets these settings, and keeps its users.
+        replace: bool,
+    }
+
+    /// A provider that was added.
+    pub struct AddedProvider {
+        /// The address that a provider for people must allow as a redirect. Null while the access port is closed.
+        #[serde(rename = "RedirectURL")]
+        redirect_url: Option<String>,
+        warnings: Vec<String>,
+    }
+
+    /// A provider of OpenID Connect.
+    pub struct Provider {
+        name: String,
+        r#type: ProviderType,
+        issuer: String,
+        #[serde(rename = "ClientID")]
+        client_id: Option<String>,
+        has_client_secret: bool,
+        scopes: Vec<String>,
+        /// Its users, by name.
+        users: Vec<ProviderUser>,
+    }
+
+    /// A user who logs in through a provider.
+    pub struct ProviderUser {
+        name: String,
+        /// A token must have all of these.
+        claims: BTreeMap<String, String>,
+        /// How long a login lasts.
+        session_seconds: u64,
+    }
+
+    /// How to remove a provider.
+    #[serde(deny_unknown_fields)]
+    pub struct RemoveProviderQuery {
+        /// Its users are removed too, which ends their sessions. Otherwise it must have none.
+        #[serde(rename = "force")]
+        force: bool,
+    }
+
+    /// A user to add.
+    pub struct NewProviderUser {
+        name: String,
+        /// A token must have all of these. The subject is the claim `sub`.
+        claims: BTreeMap<String, String>,
+        grants: Vec<Grant>,
+        /// How long a login lasts. The default is 12 hours for people, and 30 minutes for jobs.
+        session_seconds: Option<u64>,
+        /// When the user ends. The default is never.
+        expires_seconds: Option<u64>,
+    }
+
+    /// A user who was added.
+    pub struct AddedProviderUser {
+        /// The type of its provider.
+        r#type: ProviderType,
+        /// What `shoal user login` takes. It is no secret.
+        address: String,
+        /// The audience that the token of a job must have.
+        audience: String,
+    }
+
+    /// A provider, as those see it who have not logged in.
+    pub struct LoginProvider {
+        name: String,
+    }
+
+    /// The provider with which a login begins.
+    pub struct LoginChoice {
+        /// It may be left out if the cluster has only one for people.
+        provider: Option<String>,
+    }
+
+    /// A login that has begun in a browser.
+    pub struct BrowserLogin {
+        /// Where the browser goes next.
+        #[serde(rename = "URL")]
+        url: String,
+        /// A secret that the browser keeps until it is back.
+        flow: String,
+    }
+
+    /// What a browser has brought back from the provider.
+    pub struct BrowserReturn {
+        flow: String,
+        state: String,
+        code: String,
+        /// The parameter `iss`, if the provider has sent it.
+        issuer: Option<String>,
+    }
+
+    /// A login that waits for its confirmation.
+    pub struct DeviceLogin {
+        /// Where the person confirms it.
+        #[serde(rename = "URL")]
+        url: String,
+        /// The code that the person enters or compares there.
+        user_code: String,
+        /// A secret for the polls, as is `DeviceCode`.
+        flow: String,
+        device_code: String,
+        /// The least time between two polls.
+        interval_seconds: u64,
+        expires_in_seconds: u64,
+    }
+
+    /// The login that a poll asks about.
+    pub struct DevicePoll {
+        flow: String,
+        device_code: String,
+        /// The user to log in as, if several fit.
+        user: Option<String>,
+    }
+
+    /// The answer to a poll.
+    pub struct DeviceProgress {
+        /// Null until the login is confirmed.
+        session: Option<ProviderSession>,
+        /// The time between polls must grow by this much.
+        slow_down_seconds: u64,
+    }
+
+    /// The proof of a CI job.
+    pub struct JobToken {
+        /// The token that its CI system has signed.
+        token: String,
+        /// The user to log in as, if several fit.
+        user: Option<String>,
+    }
+
+    /// A login that has succeeded.
+    pub struct ProviderSession {
+        /// It goes into `Authorization: Bearer`, and is not shown again.
+        token: String,
+        /// The name of the user.
+        name: String,
+        expires_at: String,
+    }
+}
