@@ -1,0 +1,65 @@
+name: Deploy to Shoal
+description: Installs the client, logs in, shows the plan, and deploys a stack from its Compose file. No registry is needed.
+
+inputs:
+  address:
+    description: The cluster's address, as `shoal user add` prints it (shoal://HOST:PORT/PIN). It is no secret.
+    required: true
+  stack:
+    description: The name of the stack.
+    required: true
+  release-key:
+    description: The public key with which Shoal's releases are signed. The notes of each release have it.
+    required: true
+  token:
+    description: "A token from `shoal token create`. Without one, the job logs in by OIDC, and needs `id-token: write`."
+  user:
+    description: The user to log in as, if the job fits several.
+  command:
+    description: "`deploy`, `plan` to change nothing, or `remove`."
+    default: deploy
+  files:
+    description: The Compose files, one on each line. By default they are found as Compose finds them.
+  expires:
+    description: Makes the stack a preview, which is removed this long after its last deployment, such as `3d`.
+  arguments:
+    description: Further arguments of `shoal stack deploy`, one on each line.
+  working-directory:
+    description: The folder of the project.
+    default: .
+  version:
+    description: The version of the client. The default is that of this action.
+  release-url:
+    description: The address under which the files of that release are. The default is this action's repository.
+
+outputs:
+  url:
+    description: The address of the stack's first route, or nothing if it has none.
+    value: ${{ steps.shoal.outputs.url }}
+
+# Inputs reach the shell only as variables, so no text in them is ever run.
+runs:
+  using: composite
+  steps:
+    - name: Install the client
+      shell: bash
+      run: '"$GITHUB_ACTION_PATH/install.sh"'
+      env:
+        INPUT_VERSION: ${{ inputs.version }}
+        INPUT_RELEASE_KEY: ${{ inputs.release-key }}
+        INPUT_RELEASE_URL: ${{ inputs.release-url }}
+        ACTION_REPOSITORY: ${{ github.action_repository }}
+    - name: Log in and deploy
+      id: shoal
+      shell: bash
+      working-directory: ${{ inputs.working-directory }}
+      run: '"$GITHUB_ACTION_PATH/deploy.sh"'
+      env:
+        INPUT_ADDRESS: ${{ inputs.address }}
+        INPUT_STACK: ${{ inputs.stack }}
+        INPUT_TOKEN: ${{ inputs.token }}
+        INPUT_USER: ${{ inputs.user }}
+        INPUT_COMMAND: ${{ inputs.command }}
+        INPUT_FILES: ${{ inputs.files }}
+        INPUT_EXPIRES: ${{ inputs.expires }}
+        INPUT_ARGUMENTS: ${{ inputs.arguments }}
