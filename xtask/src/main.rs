@@ -12,6 +12,7 @@ mod fuzz;
 mod installers;
 mod machine;
 mod package;
+mod providers;
 mod proxy;
 mod reboot;
 mod report;
@@ -277,7 +278,11 @@ fn witnesses_for_ci(mut further: Vec<PathBuf>) -> Result<Variables> {
     further.extend(proxy::rivals()?);
     further.push(tools::pebble("pebble")?);
     further.push(tools::pebble("pebble-challtestsrv")?);
-    Ok(vec![("PATH", tools::path_with(&further)?.into()), ("SHOAL_RESTIC", tools::restic()?)])
+    Ok(vec![
+        ("PATH", tools::path_with(&further)?.into()),
+        ("SHOAL_RESTIC", tools::restic()?),
+        ("SHOAL_OIDC_PROVIDER", providers::oidc_provider()?),
+    ])
 }
 
 /// Installs what the long tests need, and returns the environment in which they find it.
@@ -287,6 +292,7 @@ fn install_for_long() -> Result<Variables> {
     programs.push(tools::rclone()?);
     let mut variables = witnesses_for_ci(programs)?;
     variables.push(("SHOAL_PROMETHEUS", tools::prometheus()));
+    variables.push(("SHOAL_KEYCLOAK", providers::keycloak()?));
     Ok(variables)
 }
 
@@ -416,7 +422,7 @@ fn shell_scripts() -> Result<()> {
     run(find.current_dir(root()))
 }
 
-/// Checks the workflows for GitHub with actionlint.
+/// Checks the workflows for GitHub with actionlint, and the examples against the inputs and outputs of our action.
 fn workflows() -> Result<()> {
     const VERSION: &str = "1.7.12";
     let mut lint = match tools::from_conda_forge("actionlint", VERSION, "actionlint") {
@@ -431,6 +437,21 @@ fn workflows() -> Result<()> {
             return Ok(());
         }
     };
+    for entry in std::fs::read_dir(root().join(".github/workflows"))? {
+        lint.arg(entry?.path());
+    }
+    std::fs::create_dir_all(root().join("target/workflows"))?;
+    for name in ["github-production.yml", "github-preview.yml"] {
+        let example = std::fs::read_to_string(root().join("examples/ci").join(name))?;
+        // actionlint reads the description of an action only if it is in this repository.
+        let local = |line: &str| match line.split_once("OWNER/shoal/action@") {
+            Some((start, _)) => format!("{start}./action\n"),
+            None => format!("{line}\n"),
+        };
+        let copy = root().join("target/workflows").join(name);
+        std::fs::write(&copy, example.lines().map(local).collect::<String>())?;
+        lint.arg(copy);
+    }
     run(lint.current_dir(root()))
 }
 

@@ -5,6 +5,7 @@ mod identities;
 mod images;
 mod port;
 mod previews;
+mod providers;
 mod routes;
 mod specs;
 mod stacks;

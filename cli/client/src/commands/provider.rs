@@ -8,8 +8,7 @@ use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use serde_json::json;
 use shoal_wire::v1::provider::{
-    ADD_PROVIDER, NewProvider, PROVIDERS,
-    REMOVE_PROVIDER, RemoveProviderQuery,
+    ADD_PROVIDER, NewProvider, PROVIDERS, REMOVE_PROVIDER, RemoveProviderQuery,
 };
 use std::path::Path;
 

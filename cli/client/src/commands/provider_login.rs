@@ -39,7 +39,8 @@ pub(super) async fn session(
     let pin = link.pin.as_deref().ok_or_else(|| {
         CliError::refused("a job needs the whole address, as `shoal user add` prints it")
     })?;
-    let job = JobToken { token: job_token(&login_text::audience(pin)).await?, user: args.user.clone() };
+    let job =
+        JobToken { token: job_token(&login_text::audience(pin)).await?, user: args.user.clone() };
     retry(client, || client.v1(&LOG_IN_JOB, &[]).body(&job).send()).await
 }
 
@@ -59,7 +60,8 @@ async fn on_device(client: &Client, args: &ProviderLoginArgs) -> Result<Provider
     // The provider sets the pace, and can change it, which `wait_until` does not allow for.
     while Instant::now() < end {
         sleep(interval).await;
-        let progress = retry(client, || client.v1(&POLL_DEVICE_LOGIN, &[]).body(&poll).send()).await?;
+        let progress =
+            retry(client, || client.v1(&POLL_DEVICE_LOGIN, &[]).body(&poll).send()).await?;
         if let Some(session) = progress.session {
             return Ok(session);
         }

@@ -12,12 +12,12 @@ use crate::spec::parse;
 use crate::wait::retry;
 use shoal_model::access::oidc::SUBJECT;
 use shoal_wire::v1::ErrorCode;
-use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};
-use std::collections::BTreeMap;
 use shoal_wire::v1::identity::{
     CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewToken, REMOVE_TOKEN,
     REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, TOKENS, USER, USERS, WHOAMI,
 };
+use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};
+use std::collections::BTreeMap;
 
 pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()> {
     match command {

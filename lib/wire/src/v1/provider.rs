@@ -25,8 +25,11 @@ pub const ADD_PROVIDER_USER: Endpoint<AddedProviderUser, (), NewProviderUser> = 
 )
 .status(201);
 
-pub const LOGIN_PROVIDERS: Endpoint<Vec<LoginProvider>> =
-    Endpoint::new(Method::Get, "/login/providers", "Lists the providers through which people log in.");
+pub const LOGIN_PROVIDERS: Endpoint<Vec<LoginProvider>> = Endpoint::new(
+    Method::Get,
+    "/login/providers",
+    "Lists the providers through which people log in.",
+);
 
 pub const BEGIN_BROWSER_LOGIN: Endpoint<BrowserLogin, (), LoginChoice> = Endpoint::new(
     Method::Post,

@@ -43,7 +43,10 @@ pub(super) fn audience(port: &PortView) -> String {
 
 async fn login_providers(api: Api, _: V1) -> ApiResult<Vec<wire::LoginProvider>> {
     let all = ask_for_stranger(&api, GetLoginProviders).await?.into_iter();
-    Ok(all.filter(is_for_people).map(|found| wire::LoginProvider { name: found.spec.name }).collect())
+    Ok(all
+        .filter(is_for_people)
+        .map(|found| wire::LoginProvider { name: found.spec.name })
+        .collect())
 }
 
 async fn begin_in_browser(

@@ -60,12 +60,22 @@ async fn add_provider(api: Api, call: V1<(), wire::NewProvider>) -> ApiResult<wi
     ask(&api, AddProvider { id: ProviderId::from_bits(rand::random()), spec, replace }).await?;
     let warnings = [
         (!port.is_open, "nobody can log in until you run `shoal access open`"),
-        (is_for_people && !abilities.has_device_flow, "it has no device flow, so only browsers can log in"),
-        (is_for_people && !abilities.has_browser_flow, "it has only the device flow, so no browser can log in"),
+        (
+            is_for_people && !abilities.has_device_flow,
+            "it has no device flow, so only browsers can log in",
+        ),
+        (
+            is_for_people && !abilities.has_browser_flow,
+            "it has only the device flow, so no browser can log in",
+        ),
     ];
     Ok(wire::AddedProvider {
         redirect_url: redirect_url(&port).filter(|_| is_for_people).map(String::from),
-        warnings: warnings.iter().filter(|(holds, _)| *holds).map(|&(_, text)| text.into()).collect(),
+        warnings: warnings
+            .iter()
+            .filter(|(holds, _)| *holds)
+            .map(|&(_, text)| text.into())
+            .collect(),
     })
 }
 
