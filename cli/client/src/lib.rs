@@ -10,6 +10,8 @@
 //!   `render` turns the answers into text.
 //! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it. Over ssh, all connections
 //!   to a machine share one login and one session.
+//! * `commands::login` makes the contexts that lead to an access port, and `connection::access_port` recognises that
+//!   port by its root.
 //! * `commands::scope` says whether a command is about one machine or about the cluster. For the cluster,
 //!   `connection::managers` finds a manager that answers, among those that `connection::roster` has stored.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
