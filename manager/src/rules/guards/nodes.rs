@@ -43,9 +43,14 @@ pub(super) fn drain(state: &State, id: NodeId) -> Review {
 /// The user reads these after the removal.
 pub(super) fn removal_warnings(state: &State, id: NodeId) -> Vec<String> {
     let formers = state.cluster().into_iter().flat_map(|cluster| &cluster.former_managers);
-    let tokens = formers
-        .filter(|former| former.node_id == id)
-        .map(|former| format!("the join tokens were rotated: {}", former.advice()));
+    let tokens = formers.filter(|former| former.node_id == id).flat_map(|former| {
+        let root = state.access_port().map(|_| {
+            "it also knew the key of the access port's root: if you don't trust the machine, \
+                 run `shoal access open --new-root`, and let everybody log in again"
+                .to_owned()
+        });
+        [format!("the join tokens were rotated: {}", former.advice())].into_iter().chain(root)
+    });
     let volumes = held_volumes(state, id).map(|volume| {
         format!(
             "the {} was on that node: its tasks wait for `shoal volume failover`, `restore` or `reset`",

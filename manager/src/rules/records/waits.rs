@@ -48,6 +48,10 @@ pub(crate) fn order_wait(state: &State, host: &str, now: Timestamp) -> Duration 
     if !is_proved_by_http || !settings(state).is_some_and(|settings| settings.manages(host)) {
         return Duration::ZERO;
     }
+    // The user keeps the records of the access port's name, so none will appear.
+    if state.is_port_name(host) {
+        return Duration::ZERO;
+    }
     let Some(name) = state.dns_name_by_name(host) else { return ORDER_RECHECK_PERIOD };
     let name = match &name.obstacle {
         Some(Obstacle::Alias(end)) => state.dns_name_by_name(end).unwrap_or(name),

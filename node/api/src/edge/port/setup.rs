@@ -41,11 +41,11 @@ pub struct PortSetup {
 
 /// The dashboard's server, which `shoal ui` runs too. It is one more client of the API, and has no rights of its own.
 ///
-/// For a request without a login it gets no [`Connect`], and then serves only the page's files.
+/// For a request without a login it gets no `Connect`, and then serves only the page's files.
 pub type ServePage =
     fn(Request<PageBody>, Option<Connect>) -> BoxFuture<'static, Response<PageBody>>;
 
-pub type PageBody = UnsyncBoxBody<Bytes, io::Error>;
+type PageBody = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Opens a connection to the API on which every request counts as sent with the browser's credential.
-pub type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
+pub(super) type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
