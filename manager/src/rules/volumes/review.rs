@@ -2,13 +2,14 @@
 
 use super::{nested, protection, writers};
 use crate::store::State;
-use shoal_model::ServiceSpec;
+use shoal_model::{RecordedStack, ServiceSpec, is_named_after};
 
 /// What the user should know before a service gets `spec`. `is_rollback`: that is an earlier spec of the service.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> Vec<String> {
     let mut warnings = Vec::from_iter(nested::update_warning(state, spec));
     if spec.task.named_volumes().next().is_some() {
         warnings.extend(writers::warnings(state, spec));
+        warnings.extend(taken_names(state, spec));
         warnings.extend(if is_rollback {
             protection::rollback_warnings(state, spec)
         } else {
@@ -19,4 +20,20 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> 
     let mut seen = std::collections::BTreeSet::new();
     warnings.retain(|warning| seen.insert(warning.clone()));
     warnings
+}
+
+/// The deployers of `shop` may have made `shop_eu_data` before there was a stack `shop_eu`, and can still mount it.
+fn taken_names(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let Some(stack) = RecordedStack::asked_by(&spec.labels) else { return Vec::new() };
+    let found = state.volumes().filter_map(|volume| {
+        let name = &volume.name;
+        let owner = volume.stack().filter(|owner| is_named_after(stack, owner))?;
+        (is_named_after(name, stack) && spec.task.mount_of(name).is_some()).then(|| {
+            format!(
+                "volume `{name}` belongs to stack `{owner}`, whose deployers can read and write it: \
+                 give the volume or the stack another name"
+            )
+        })
+    });
+    found.collect()
 }

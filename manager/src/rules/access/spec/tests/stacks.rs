@@ -4,6 +4,7 @@ use super::fixture::{
     BANK_NETWORK, Fixture, has, labels, mount, mounting, network_spec, of_bank, of_stack,
     secret_spec, volume, volume_with, web,
 };
+use crate::rules::volumes::review;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::netstate::STACK_LABEL;
@@ -83,6 +84,17 @@ fn a_stack_takes_no_name_of_a_stack_with_a_longer_name() {
     fixture.refuses("belongs to another stack", |spec| spec.name = "shop_eu_web".to_owned());
     has(&fixture.ask(|check| check.secret(&secret_spec("shop", "eu_next"))), "another stack");
     fixture.passes(mounting(volume("shop_europe_data")));
+}
+
+#[test]
+fn a_later_stack_is_warned_of_a_volume_that_has_taken_its_name() {
+    let mut fixture = Fixture::new();
+    fixture.add_volume("shop", "shop_eu_data", &[]);
+    let mut spec = web(mounting(volume("shop_eu_data")));
+    let warnings = |spec: &ServiceSpec| review::warnings(&fixture.state, spec, false).concat();
+    assert!(!warnings(&spec).contains("belongs to stack"));
+    spec.labels = of_stack("shop_eu");
+    has(&warnings(&spec), "volume `shop_eu_data` belongs to stack `shop`");
 }
 
 #[test]
