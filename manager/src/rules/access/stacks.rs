@@ -75,7 +75,7 @@ pub(super) fn review(sight: Sight<'_>, items: &[Item]) -> Result<(), Failure> {
             state.volumes().any(|volume| volume.name == *name && !sight.deploys(volume.stack()))
         };
         let foreign = spec.task.named_volumes().filter(is_foreign);
-        sight.check(stack, |check| foreign.for_each(|name| check.volume(name)))?;
+        sight.check(stack, |check| check.mounted_volumes(&spec.name, foreign))?;
     }
     Ok(())
 }

@@ -56,7 +56,7 @@ in_file() {
 }
 in_file '--bind /' 'volumes: ["/:/host"]'
 in_file 'driver options' 'volumes: ["root:/host"]' 'volumes: {root: {driver_opts: {type: none, o: bind, device: /}}}'
-in_file '--volume bank_data' 'volumes: ["loot:/loot"]' 'volumes: {loot: {name: bank_data}}'
+in_file 'volume `bank_data` does not begin with' 'volumes: ["loot:/loot"]' 'volumes: {loot: {name: bank_data}}'
 in_file 'CapabilityAdd' 'cap_add: [SYS_ADMIN]'
 in_file 'Shoal.Privileged' 'deploy: {labels: {shoal.privileged: "true"}}'
 in_file '--hostname bank.test' 'deploy: {labels: {shoal.routes: "bank.test:80"}}'
@@ -79,10 +79,10 @@ by_update "Traefik's labels" --label-add traefik.enable=true
 # What the clients would look up first can also be sent by its id.
 by_id() {
     as dan api /services/create -H Content-Type:application/json -d '{"Name": "shop_evil", "Labels": {"com.docker.stack.namespace": "shop"},
-        "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "'"$1"'"}]}}' || true
+        "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "'"$1"'"}]}}'
 }
 has 'network `host` of a node' by_id host
-lacks '"ID"' by_id "$(docker network inspect -f '{{.Id}}' bank_default)"
+has 'not found' by_id "$(docker network inspect -f '{{.Id}}' bank_default)"
 refused 'role `admin`' dans_docker create -v /:/host busybox
 is "$(one_line "$before")" version
 is 'bank_web shop_web' sorted docker service ls --format '{{.Name}}'
@@ -104,3 +104,26 @@ soon dan service exec shop_web true
 refused 'may not read' dan service rollback -d shop_web
 refused 'may not read' dans_docker service rollback -d shop_web
 has 'as good as admins' shoal stack allow agents --bind /var/run/docker.sock:ro
+
+# What an admin shares can be used as an external object, by both clients.
+cat >shared.yaml <<'END'
+version: "3.8"
+services:
+  report:
+    image: busybox
+    command: sleep 600
+    stop_signal: SIGKILL
+    networks: [bank_default]
+    secrets: [bank_key]
+    volumes: ["bank_data:/bank:ro"]
+    deploy:
+      update_config: {monitor: 100ms}
+networks: {bank_default: {external: true}}
+secrets: {bank_key: {external: true}}
+volumes: {bank_data: {external: true}}
+END
+shoal service exec bank_web sh -c 'echo balance >/data/index.html'
+shoal stack allow shop --network bank_default --secret bank_key --volume bank_data
+dans_docker stack deploy --resolve-image never -c shared.yaml shop
+dan stack deploy -c shared.yaml shop
+is 'balance balance RESTIC_PASSWORD=words' dan service exec shop_report sh -c 'wget -qO- bank_web; cat /bank/index.html /run/secrets/bank_key'

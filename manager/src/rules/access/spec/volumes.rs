@@ -20,6 +20,16 @@ impl Check<'_> {
         self.managed_volume("Name", name);
     }
 
+    /// Checks the names of volumes that `service` mounts.
+    pub(crate) fn mounted_volumes<'n>(
+        &mut self,
+        service: &str,
+        names: impl Iterator<Item = &'n str>,
+    ) {
+        self.begin("service", service);
+        names.for_each(|name| self.mounted_volume(name, service));
+    }
+
     /// Checks the new settings of a volume.
     pub(crate) fn volume_policy(&mut self, name: &str, policy: &VolumePolicy) {
         self.volume(name);
