@@ -13,6 +13,7 @@ use shoal_image::{Digest, Image, ImageLease, ImageStore, Layer, Reference, Remot
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::parse_unambiguous;
 
 pub(crate) const HOLDER: &str = "a build";
 
@@ -44,6 +45,8 @@ pub enum ImportError {
     Unavailable(Box<dyn std::error::Error + Send + Sync>),
     #[error("the client has no open session")]
     NoSession,
+    #[error("the stack has no such image")]
+    NotOfStack,
     #[error("failed to import the cache `{name}`: {why}")]
     Cache { name: String, why: Box<Self> },
 }
@@ -82,6 +85,10 @@ pub(crate) async fn open_remote(
     platform: &Platform,
     options: &BuildOptions,
 ) -> Result<RemoteImage, ImportError> {
+    // An id or a layout names content that only this node has.
+    if options.scope.is_some() && parse_unambiguous(name).is_none() {
+        return Err(ImportError::NotOfStack);
+    }
     let Some(place) = name.strip_prefix(LAYOUT_SCHEME) else {
         let reference = Reference::parse(name).map_err(ImportError::unavailable)?;
         let auth = options.auth(reference.registry()).await;

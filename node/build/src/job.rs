@@ -181,10 +181,6 @@ impl Job<'_> {
             let machine = machine_of(&platform.unwrap_or_else(machine_platform));
             return self.create(machine, &[], None, Role::Step).await;
         }
-        // Only a named context may stand for a layout, and a confined build has none.
-        if self.options.scope.is_some() && name.starts_with(LAYOUT_SCHEME) {
-            return Err(invalid(format!("invalid reference format: `{name}`")));
-        }
         if let Ok(reference) = Reference::parse(name) {
             self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
                 .await??;

@@ -25,6 +25,7 @@ use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::error::chain;
 use shoal_model::hash::Hasher;
 use shoal_model::reference::Reference;
+use shoal_model::stack_images;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -264,6 +265,10 @@ impl Registry {
         reference: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<Self, RegistryError> {
+        // No name server is asked, which could be slow, or complete the name with a domain of its own.
+        if host == stack_images::REGISTRY {
+            return Err(RegistryError::UnknownImage { reference: reference.familiar() });
+        }
         let own = options.certs_dir.as_ref().map(|dir| Certificates::read(&dir.join(host)));
         let own =
             own.transpose().map_err(|(path, err)| RegistryError::Certificates { path, err })?;
