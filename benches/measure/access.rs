@@ -1,6 +1,6 @@
 //! What the check of a caller's rights adds to a request.
 //!
-//! One curl sends all requests, each caller's on a connection of its own. The callers take turns, so that a drift in the
+//! One curl sends all requests, each caller's on a connection of its own. The callers take turns in a random order, so that a drift in the
 //! machine's speed affects all of them.
 
 use crate::api::Api;
@@ -8,6 +8,7 @@ use crate::hosts::{Hosts, IMAGE};
 use crate::series::Series;
 use anyhow::{Context as _, Result, ensure};
 use hyper::Method;
+use rand::seq::SliceRandom as _;
 use serde_json::{Value, json};
 use shoal_model::access::port::DEFAULT_PORT;
 use std::fmt::Write as _;
@@ -33,6 +34,9 @@ const REQUESTS: [(&str, &str, &str); 4] = [
     ("remove it", "DELETE", "/services/shop_new"),
 ];
 
+/// The requests that a caller makes in one turn, by their places in [`REQUESTS`].
+const PHASES: [&[usize]; 3] = [&[0], &[1], &[2, 3]];
+
 /// A caller, and the one that it is compared with.
 struct Caller {
     name: &'static str,
@@ -52,23 +56,34 @@ pub(crate) async fn measure(rounds: Option<usize>) -> Result<()> {
 async fn compare(hosts: &Hosts, rounds: usize) -> Result<()> {
     for name in ["manager1", "manager2"] {
         hosts.host(name)?.shoal(["init"]).await?;
-        let network = json!({ "Name": NETWORK, "Driver": "overlay", "Labels": { STACK_LABEL: "shop" } });
+        let network =
+            json!({ "Name": NETWORK, "Driver": "overlay", "Labels": { STACK_LABEL: "shop" } });
         hosts.api(name)?.call(Method::POST, "/networks/create", &network).await?;
         for number in 0..SERVICES {
             hosts.api(name)?.declare(&service(&format!("shop_{number}"))).await?;
         }
     }
     let callers = callers(hosts).await?;
-    let turns: Vec<_> = (0..rounds + WARM_UP_ROUNDS)
-        .flat_map(|round| (round..round + callers.len()).map(|turn| turn % callers.len()))
-        .flat_map(|caller| (0..REQUESTS.len()).map(move |request| (caller, request)))
-        .collect();
+    // A write leaves work behind, which would slow a read after it. So each phase has only one kind of request.
+    let mut turns = Vec::new();
+    let mut order: Vec<_> = (0..callers.len()).collect();
+    for phase in PHASES {
+        for _ in 0..rounds + WARM_UP_ROUNDS {
+            order.shuffle(&mut rand::rng());
+            for caller in &order {
+                turns.extend(phase.iter().map(|request| (*caller, *request)));
+            }
+        }
+    }
     let times = send(hosts, &callers, &turns).await?;
     let mut series: Vec<[Series; REQUESTS.len()]> =
         callers.iter().map(|_| Default::default()).collect();
-    let warm_up = WARM_UP_ROUNDS * callers.len() * REQUESTS.len();
-    for ((caller, request), time) in turns.into_iter().zip(times).skip(warm_up) {
-        series[caller][request].push(time);
+    let mut counts = vec![[0; REQUESTS.len()]; callers.len()];
+    for ((caller, request), time) in turns.into_iter().zip(times) {
+        counts[caller][request] += 1;
+        if counts[caller][request] > WARM_UP_ROUNDS {
+            series[caller][request].push(time);
+        }
     }
     println!("median of {rounds}, and its ratio to that of the first caller on the same way");
     for (request, (title, ..)) in REQUESTS.iter().enumerate() {

@@ -86,7 +86,7 @@ impl Trail {
     /// Names the object of the request.
     pub(crate) fn object(&self, name: &str, stack: Option<&str>) {
         self.amend(|draft| {
-            draft.record.object = Some(name.to_owned());
+            draft.record.object = (!name.is_empty()).then(|| name.to_owned());
             draft.record.stack = stack.map(str::to_owned);
             draft.is_named = true;
         });
@@ -134,7 +134,6 @@ impl Trail {
         let write = |words| self.action(AuditKind::Write, words);
         let asked = RecordedStack::asked_by;
         match request {
-            Is::CreateService(new) => self.object(&new.spec.name, asked(&new.spec.labels)),
             Is::CreateNetwork(new) => self.object(&new.spec.name, asked(&new.spec.labels)),
             Is::CreateSecret(new) => self.object(&new.spec.name, asked(&new.spec.labels)),
             Is::RestoreNewVolume(new) => self.object(&new.name, None),

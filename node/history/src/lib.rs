@@ -46,10 +46,13 @@ mod tests {
 
     #[test]
     fn released_formats_are_kept() {
-        let usage = message::<crate::usage::files::Frame>("Frame");
-        check("usage", &[usage, message::<crate::requests::RequestFrame>("RequestFrame")]);
-        let query = message::<crate::audit::Query>("Query");
-        let page = message::<crate::audit::Page>("Page");
-        check("audit", &[query, page, message::<crate::audit::LogState>("LogState")]);
+        let messages = [
+            message::<crate::usage::files::Frame>("Frame"),
+            message::<crate::requests::RequestFrame>("RequestFrame"),
+            message::<crate::audit::Query>("AuditQuery"),
+            message::<crate::audit::Page>("AuditPage"),
+            message::<crate::audit::LogState>("AuditState"),
+        ];
+        check("usage", &messages);
     }
 }

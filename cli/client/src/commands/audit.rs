@@ -9,18 +9,22 @@ use crate::render::template::Format;
 use crate::render::{human, list};
 use crate::spec::parse;
 use futures_util::StreamExt as _;
+use shoal_model::Timestamp;
 use shoal_model::error::escaped;
 use shoal_wire::v1::audit::{
-    ADD_AUDIT_RECEIVER, AUDIT, AUDIT_STATUS, AuditDelivery, AuditLine, AuditQuery, AuditRecord,
-    AuditStatus, NewAuditReceiver, REMOVE_AUDIT_RECEIVER, START_AUDIT, STOP_AUDIT,
+    ADD_AUDIT_RECEIVER, AUDIT, AUDIT_STATUS, AuditDelivery, AuditKind, AuditLine, AuditQuery,
+    AuditRecord, AuditStatus, NewAuditReceiver, REMOVE_AUDIT_RECEIVER, START_AUDIT, STOP_AUDIT,
 };
 use shoal_wire::v1::event::SilentNode;
+use std::time::Duration;
 
 const TAIL_RECORDS: usize = 100;
 const HEADINGS: [&str; 7] = ["TIME", "MANAGER", "USER", "FROM", "ACTION", "OBJECT", "OUTCOME"];
 /// So many rows are measured together before they are printed.
 const WAITING_ROWS_MAX: usize = 1_000;
 const COLUMN_GAP: usize = 3;
+/// Equal records of terminals and copies within this time are taken for those of one command.
+const ONE_COMMAND: Duration = Duration::from_secs(2);
 
 pub(crate) async fn dispatch(client: &Client, mut args: AuditArgs) -> Result<()> {
     match args.command.take() {
@@ -63,7 +67,7 @@ async fn search(client: &Client, args: AuditArgs) -> Result<()> {
                 let value = serde_json::to_value(record).map_err(protocol)?;
                 print(&(format.render_lenient(&value)? + "\n"))?;
             }
-            (AuditLine::Record(record), None) => table.rows.push(row(*record)),
+            (AuditLine::Record(record), None) => table.push(*record),
             (AuditLine::Silent(node), _) => {
                 warn_of(&node);
                 is_whole = false;
@@ -96,9 +100,25 @@ fn whole(is_whole: bool) -> Result<()> {
 struct Table {
     rows: Vec<[String; 7]>,
     widths: [usize; 7],
+    /// The last record that has a row, without its id and its time; and that time.
+    last: Option<(AuditRecord, Timestamp)>,
 }
 
 impl Table {
+    /// One command opens several tunnels into its task, and they share a row.
+    fn push(&mut self, record: AuditRecord) {
+        let time = human::parse(&record.time).unwrap_or_default();
+        let rest = AuditRecord { id: String::new(), time: String::new(), ..record.clone() };
+        let is_tunnel =
+            matches!(rest.kind, AuditKind::Terminal | AuditKind::Copy) && rest.count.is_none();
+        let repeats =
+            |(last, at): &(AuditRecord, Timestamp)| *last == rest && time.since(*at) < ONE_COMMAND;
+        if !(is_tunnel && self.last.as_ref().is_some_and(repeats)) {
+            self.rows.push(row(record));
+            self.last = Some((rest, time));
+        }
+    }
+
     fn take(&mut self) -> String {
         for row in &self.rows {
             for (width, cell) in self.widths.iter_mut().zip(row) {
@@ -219,6 +239,17 @@ fn state(delivery: &AuditDelivery) -> String {
 mod tests {
     use super::*;
     use shoal_wire::v1::audit::AuditOutcome;
+
+    #[test]
+    fn only_the_tunnels_of_one_command_share_a_row() {
+        for (kind, rows) in [(AuditKind::Terminal, 2), (AuditKind::Write, 4)] {
+            let mut table = Table::default();
+            for time in [0, 0, 1, 2].map(|second| Timestamp::from_seconds(second).rfc3339()) {
+                table.push(AuditRecord { kind, time, ..AuditRecord::default() });
+            }
+            assert_eq!(table.take().lines().count(), rows);
+        }
+    }
 
     #[test]
     fn a_summary_has_its_count_and_no_cell_has_a_command_for_the_terminal() {

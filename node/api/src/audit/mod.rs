@@ -177,9 +177,9 @@ fn until_its_end(response: Response, pending: Pending, stopping: CancellationTok
                         let mut places = bytes.windows(PROGRESS_FAILURE.len());
                         let has_failed =
                             is_progress && places.any(|place| place == PROGRESS_FAILURE);
-                        has_failed.then_some((AuditOutcome::Failed, "failed midway"))
+                        has_failed.then_some((AuditOutcome::Failed, "error in stream"))
                     }
-                    Some(Err(_)) => Some((AuditOutcome::Failed, "failed midway")),
+                    Some(Err(_)) => Some((AuditOutcome::Failed, "error in stream")),
                     None if stopping.is_cancelled() => {
                         Some((AuditOutcome::Unknown, "daemon ended"))
                     }

@@ -79,6 +79,8 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let session = solve::session(&api.buildkit, &job).await?;
     solve::complete(&mut options, &job, session.clone())?;
     let stack = build_stack(&api, params.get("stack"), &options.names)?;
+    let first_name = options.names.first().map(shoal_image::Reference::familiar);
+    api.audit.object(&first_name.unwrap_or_default(), stack.as_deref());
     if let Some(stack) = &stack {
         shoal_build::confine(&mut options, build_scope(&api, stack.clone()).await?)?;
     }

@@ -28,6 +28,7 @@ async fn commit(
 ) -> ApiResult {
     let name = image_in::new_name(&params)?;
     let info = api.engine()?.inspect(&params.text("container")).await?;
+    api.audit.object(&info.name, None);
     let config = to_value(container_out::config(&info, params.version)).unwrap_or_default();
     let mut settings = Settings::new(&config);
     if let Ok(parent) = api.engine()?.image_store().resolve(&info.image_id) {

@@ -208,6 +208,7 @@ async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> A
     let platform = image_in::target_platform(params)?.unwrap_or_default();
     let auth = registry_auth(headers);
     let names = names_to_pull(api, with_tag(image, params), auth.as_ref()).await?;
+    api.audit.object(image, None);
     let (sink, progress) = mpsc::channel(PROGRESS_EVENTS_MAX);
     let engine = api.engine()?.clone();
     let work = async move {

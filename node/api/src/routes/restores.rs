@@ -49,6 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Restores> {
     let body = call.body;
+    api.audit.object(body.new_name.as_deref().or(body.volume.as_deref()).unwrap_or_default(), None);
     let source = match (&body.volume, body.all) {
         (Some(text), false) => Some(find_if_known(&api, text).await?),
         (None, true) if body.snapshot.is_none() && body.new_name.is_none() && !body.only => None,
@@ -90,6 +91,7 @@ async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Re
 
 async fn restore_new(api: Api, call: V1<(), volume::NewVolume>) -> ApiResult<()> {
     let volume::NewVolume { id, name, node, backup, force } = call.body;
+    api.audit.object(&name, None);
     let target = NamedVolume { name, id: None };
     let source = (NamedVolume { name: backup.volume, id: None }, None);
     let goal = if source.0 == target {
@@ -281,6 +283,7 @@ fn write_listed(backup: ListedBackup, standing: Standing) -> volume::ListedBacku
 async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
     let wire::FileQuery { volume, path, from, secret, at, snapshot, prefer, node } =
         v1::query(&uri)?;
+    api.audit.object(&volume, None);
     if path.len() > PATH_BYTES_MAX
         || path.contains('\0')
         || path.split('/').any(|part| part == "..")

@@ -130,6 +130,7 @@ async fn create(
     if spec.name.is_empty() {
         spec.name = generated_name(id);
     }
+    api.audit.object(&spec.name, shoal_model::RecordedStack::asked_by(&spec.labels));
     warnings.extend(local_warnings(&api, &spec, None).await);
     warnings.extend(ask(&api, ReviewService { spec: spec.clone(), rollback: false }).await?);
     let id = ask(&api, CreateService { id, spec }).await?;

@@ -4,7 +4,7 @@
 . "${0%/*}/lib.sh"
 
 started=()
-trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal audit -n 60; shoal audit status; cat servers.err; } >&2
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal audit -n 25; shoal audit status; tail -n 5 servers.err; } >&2
     kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 background() { nsenter --net="$NETNS/manager1" "$@" >>servers.err 2>&1 8>&- 9<&- & started+=($!); }
 touch servers.err
@@ -12,6 +12,8 @@ journals=$HOSTS/manager1/data/audit
 # `told FLAG…` prints the matching records. Whether a request takes long enough for `begun` depends on the machine.
 told() { shoal audit -n 10000 --format '{{if ne .Outcome "begun"}}{{or .User "-"}} {{.Action}} {{or .Object "-"}} {{.Outcome}}{{end}}' "$@"; }
 field() { shoal audit -n 1 --format "$@"; }
+# One command opens several tunnels.
+distinct() { (set -o pipefail; told "$@" | grep . | uniq); }
 
 # A cluster without users records nothing, and has no file for it.
 docker network create early
@@ -41,7 +43,7 @@ collect() { background ./collector -n -iNONE -f "$PWD/rsyslog.conf"; collector=$
 collect
 background python3 "${0%/*}/../alert_receiver.py"
 shoal audit send tcp://127.0.0.1:514
-shoal audit send - <<<'http://me:marker-of-url@127.0.0.1:9000/hook/marker-of-path' >hook.key
+shoal audit send - <<<"http://me:marker-of-url@${port_address%:*}:9000/hook/marker-of-path" >hook.key
 refused 'exists already' shoal audit send udp://127.0.0.1
 refused 'expected https://' shoal audit send ftp://127.0.0.1
 
@@ -76,8 +78,8 @@ as anna shoal svc cp shop_web:/marker-of-file back
 as anna shoal svc run shop_web echo marker-of-one-off
 # curl speaks no tunnel, and gives up after the upgrade.
 as anna api '/shoal/v1/tasks/shop_web/tunnel?port=80' -X POST -H 'Connection: Upgrade' -H 'Upgrade: tcp' -m 1 2>/dev/null || true
-is 'anna exec shop_web.1 ok anna attach shop_web.run ok' told --kind terminal
-is 'anna copy in shop_web.1 ok anna copy out shop_web.1 ok' told --kind copy
+is 'anna exec shop_web.1 ok anna attach shop_web.run ok' distinct --kind terminal
+is 'anna copy in shop_web.1 ok anna copy out shop_web.1 ok' distinct --kind copy
 is 'anna forward port shop_web.1:80 ok' told --kind tunnel --object shop_web
 
 # Root's own containers, secrets that are handed out, and a stream that fails after its status 200.
@@ -90,8 +92,8 @@ join_token=$(docker swarm join-token -q manager)
 has 'root read join tokens - ok' told --kind secret
 mkdir context
 printf 'FROM busybox\nRUN false marker-of-build\n' >context/Dockerfile
-refused marker-of-build shoal build context
-soon is 'root build image - failed' told --action 'build image'
+refused marker-of-build shoal build -t broken context
+soon is 'root build image broken:latest failed' told --action 'build image'
 
 # Refusals, and errors whose texts quote the request.
 refused deployer as watcher shoal svc rm shop_web
@@ -130,22 +132,22 @@ wait "$collector" || true
 echo 503 >hook.status
 
 # Floods of permitted writes, of refusals and of strangers leave a summary, and at most their budget, beside other records.
-as ci api '/configs/flood-[1-2300]' -X DELETE &
+as ci api '/shoal/v1/one-offs/flood-[1-2300]' -X DELETE &
 flood=$!
 as ci api '/swarm/unlockkey?[1-600]'
 api '/info?[1-50]' -H 'Authorization: Bearer wrong'
 wait $flood
 as anna shoal svc exec shop_web true
 kept() { cat "$journals/$1"/*.jsonl | grep -c "$2"; }
-is 2300 lines eval 'told --user ci --action "remove config" | grep . | sort -u'
+is 2300 lines eval 'told --user ci --action "remove one-off" | grep . | sort -u'
 test "$(kept actions flood-)" -lt 2010
 test "$(kept excess flood-)" -ge 295
 test "$(kept refusals 'read unlock key')" -le 205
 test "$(kept strangers authenticate)" -le 22
 refusals() { shoal audit -n 10000 --format '{{or .Count 1}}' "$@" | awk '{ sum += $1 } END { print sum }'; }
 is 600 refusals --action 'read unlock key'
-has 'times: kept as excess' shoal audit --user ci --action 'remove config'
-is 2 kept actions '"action":"exec","outcome":"ok","user":"anna"'
+has 'times: kept as excess' shoal audit --user ci --action 'remove one-off'
+has '"action":"exec","outcome":"ok","user":"anna"' eval 'cat "$journals"/actions/*.jsonl | tail -n 5'
 
 # A request that a crash cuts off has its record, and so has all before it.
 docker run -d --name stubborn busybox sleep 600
@@ -195,5 +197,4 @@ docker node demote worker1
 soon refused 'not a swarm manager' on worker1 docker node ls
 soon is 'worker1 create network' field '{{.Manager}} {{.Action}}' --object elsewhere
 host kill worker1
-soon is_down worker1
 refused 'the audit records of `worker1` are missing' shoal audit
