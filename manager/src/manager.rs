@@ -198,14 +198,9 @@ impl Manager {
                 options.disk,
                 &options.data_dir,
             );
-            let handle = ManagerHandle::new(
-                raft,
-                raft_id,
-                context,
-                options.connector,
-                (options.node_id, options.advertise),
-                options.host,
-            );
+            let own = (options.node_id, options.advertise);
+            let handle =
+                ManagerHandle::new(raft, raft_id, context, options.connector, own, options.host);
             handle.spawn_loops(ticks, alerts);
             Ok(handle)
         })

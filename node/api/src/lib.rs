@@ -46,7 +46,6 @@ mod connections;
 mod convert;
 mod edge;
 mod error;
-mod exchange;
 mod feed;
 mod first_line;
 mod handover;
@@ -68,6 +67,7 @@ mod stream;
 mod streams_process;
 mod task_list;
 mod time;
+mod turns;
 mod upload;
 mod version;
 

@@ -3,16 +3,16 @@
 use crate::audit_trail::Trail;
 use crate::caller::Caller;
 use crate::connections::{self, Connection, Connections, IDLE_MAX, connections_max};
+use crate::edge::exchange::{self, Answer};
 use crate::edge::listener::{Client, Listener};
 use crate::edge::port::{self, PortOptions};
 use crate::edge::table::Table;
 use crate::edge::tunnel::TunnelClients;
-use crate::edge::turns::Turns;
-use crate::exchange::{self, Answer};
 use crate::handover::{OpenStreams, Parking};
 use crate::ops::{AuditOps, ControlOps, ImageOps, LifecycleOps, StatusOps};
 use crate::routes;
 use crate::state::Api;
+use crate::turns::Turns;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::sys::socket::{MsgFlags, recv};

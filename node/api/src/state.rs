@@ -2,9 +2,9 @@
 
 use crate::audit_trail::Trail;
 use crate::caller::Caller;
-use crate::edge::turns::Turns;
 use crate::error::ApiResult;
 use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
+use crate::turns::Turns;
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
 use std::sync::Arc;

@@ -52,6 +52,7 @@ async fn in_scope(machine: &Client, command: Command) -> Result<()> {
     Ok(())
 }
 
+#[expect(clippy::too_many_lines, reason = "one flat table with an arm per command")]
 async fn on_daemon(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Service(command) => service::dispatch(client, command).await,

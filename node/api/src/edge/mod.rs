@@ -4,6 +4,7 @@
 //! handler sees the request. The leader decides about the objects of the cluster. A handler that asks a node or
 //! the engine itself keeps the answer to the stacks that the caller sees.
 
+pub(crate) mod exchange;
 pub(crate) mod listener;
 pub(crate) mod openapi;
 mod peer;
@@ -12,5 +13,4 @@ pub(crate) mod redact;
 pub(crate) mod table;
 mod tls_relay;
 pub(crate) mod tunnel;
-pub(crate) mod turns;
 pub(crate) mod v1;
