@@ -32,9 +32,13 @@ async function viewer(ui: Dashboard) {
     await section.click();
     await showsOnlyItsOwn(ui);
   }
-  for (const path of ["stacks/shop", "services/shop_web", "nodes/manager1"]) {
-    await ui.page.goto(`${ORIGIN}/#/${path}`);
-    await see(ui.page.locator("h1"), path.split("/")[1]!);
+  for (const [section, name] of Object.entries({
+    Stacks: "shop",
+    Services: "shop_web",
+    Nodes: "manager1",
+  })) {
+    await ui.visit(section, name);
+    await see(ui.page.locator("h1"), name);
     await showsOnlyItsOwn(ui);
     for (const tab of await ui.page
       .getByRole("navigation", { name: "Tabs" })
@@ -77,7 +81,7 @@ async function deployer(ui: Dashboard) {
     const read = await fetch("/api/shoal/v1/stacks/shop", { headers });
     const body = JSON.stringify({
       File: "services: {web: {image: busybox, volumes: ['/:/host']}}",
-      Follows: (await read.json()).DeploymentID,
+      Follows: (await read.json()).Versions.at(-1).DeploymentID,
       Options: { Plan: true },
     });
     return (await fetch("/ui/stacks/shop", { method: "POST", headers, body })).status;

@@ -22,10 +22,19 @@ export const onPort = globalThis.location?.protocol === "https:";
 /** `refused` if this browser has no valid token. */
 export const session = new Observable<Session | "refused" | undefined>(undefined);
 
-/** Whether the caller has this role in some stack. It only decides what the page offers. */
-export function hasRole(role: V1["Role"]) {
-  const caller = typeof session.value === "object" ? session.value.caller : undefined;
-  const fits = (grant: V1["Grant"]) => role === "viewer" || grant.Role === role;
+const whoami = () => (typeof session.value === "object" ? session.value.caller : undefined);
+
+/** What whole machines use tells of all stacks, so it takes a grant for all. */
+export const seesMachines = () =>
+  hasRole("admin") || !!whoami()?.Grants.some((grant) => grant.Stacks.includes("*"));
+
+/** Whether the caller has this role in `stack`, or else in some stack. It only decides what the page offers. */
+export function hasRole(role: V1["Role"], stack?: string) {
+  const caller = whoami();
+  const covers = (pattern: string) =>
+    pattern.endsWith("*") ? stack?.startsWith(pattern.slice(0, -1)) : pattern === stack;
+  const fits = (grant: V1["Grant"]) =>
+    (role === "viewer" || grant.Role === role) && (!stack || grant.Stacks.some(covers));
   return !caller || caller.Admin || caller.Grants.some(fits);
 }
 

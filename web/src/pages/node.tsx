@@ -2,7 +2,7 @@
 
 import { activate, addLabel, drain, removeLabel } from "../actions/node";
 import { rebalance } from "../actions/service";
-import { v1 } from "../api/client";
+import { hasRole, seesMachines, v1 } from "../api/client";
 import type { Node } from "../api/docker";
 import { bytes, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
@@ -26,7 +26,7 @@ import { Badge, Prose, When } from "../ui/text";
 export function Nodes() {
   const { node, tasksByNode } = cluster.use();
   return (
-    <Page title="Nodes" actions={<Do action={rebalance()} />}>
+    <Page title="Nodes" actions={hasRole("admin") && <Do action={rebalance()} />}>
       <Conditions about={(it) => it.Kind === "node" || it.Kind === "cluster"} />
       <Card>
         <Table
@@ -78,7 +78,7 @@ export function NodePage({ name: id }: { name: string }) {
     <>
       <Conditions about={(it) => it.ID === id} />
       <TaskCard tasks={tasksByNode.get(id) ?? []} onNode />
-      <Usage of={{ node: id }} />
+      {seesMachines() && <Usage of={{ node: id }} />}
     </>
   );
   return (
@@ -88,18 +88,20 @@ export function NodePage({ name: id }: { name: string }) {
       state={nodeState(node)}
       summary={[nodeRole(node), Status.Addr, resources(Description.Resources)].join(" · ")}
       actions={
-        <>
-          {Spec.Availability !== "active" && <Do action={activate(node)} primary />}
-          {Spec.Availability !== "drain" && <Do action={drain(node)} />}
-        </>
+        hasRole("admin") && (
+          <>
+            {Spec.Availability !== "active" && <Do action={activate(node)} primary />}
+            {Spec.Availability !== "drain" && <Do action={drain(node)} />}
+          </>
+        )
       }
     >
       <Tabs
         tabs={{
           overview,
-          disk: <Disk node={id} />,
-          mesh: <Mesh node={id} />,
-          risks: Status.State === "ready" && <NodeLoss node={id} />,
+          disk: hasRole("admin") && <Disk node={id} />,
+          mesh: hasRole("admin") && <Mesh node={id} />,
+          risks: hasRole("admin") && Status.State === "ready" && <NodeLoss node={id} />,
           events: <Events about={{ node: id }} />,
           settings: <Settings node={node} />,
         }}

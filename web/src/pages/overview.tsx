@@ -1,6 +1,6 @@
 // The first page: what is wrong, what runs where, and what it uses.
 
-import type { V1 } from "../api/client";
+import { seesMachines, type V1 } from "../api/client";
 import { counted, number } from "../format";
 import { Conditions } from "../parts/conditions";
 import { ClusterMap } from "../parts/map";
@@ -58,7 +58,7 @@ export function Overview() {
         <Tile name="Replicas" count={now.Replicas} word="serving" to="services" />
       </div>
       <Loaded from={loaded.objects ? { data: true } : { error }}>{() => <ClusterMap />}</Loaded>
-      <Usage of={{}} />
+      {seesMachines() && <Usage of={{}} />}
     </Page>
   );
 }

@@ -3,7 +3,7 @@
 
 import type { ComponentChildren } from "preact";
 import { rollBackStack } from "../actions/stack";
-import { ApiError, v1, type V1 } from "../api/client";
+import { ApiError, hasRole, v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { counted, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
@@ -91,6 +91,8 @@ export function StackPage({ name }: { name: string }) {
   const status = useLoad(name, () => readStatus(name), { on: [revision], everyMs: 2000 });
   if (!services.length && status.data === null) return <Missing kind="stack" name={name} />;
   const current = status.data?.Versions.at(-1);
+  // A file holds the environments, which viewers do not see.
+  const seesFiles = hasRole("deployer", name);
   const withVersions = (show: (all: V1["StackVersion"][]) => ComponentChildren) => (
     <Loaded from={status}>{(it) => (it ? show(it.Versions) : <Unversioned />)}</Loaded>
   );
@@ -119,8 +121,8 @@ export function StackPage({ name }: { name: string }) {
       <Tabs
         tabs={{
           overview,
-          file: withVersions((all) => <File stack={name} version={all.at(-1)!} />),
-          versions: withVersions((all) => <Versions stack={name} versions={all} />),
+          file: seesFiles && withVersions((all) => <File stack={name} version={all.at(-1)!} />),
+          versions: seesFiles && withVersions((all) => <Versions stack={name} versions={all} />),
           logs: <TaskLogs of="stacks" name={name} tasks={services.flatMap(tasksOf)} />,
           events: <Events about={{ stack: name }} />,
         }}

@@ -1,7 +1,7 @@
 // Volumes with their copies and backups, and the backup of the cluster's own state.
 
 import { backUp, backUpCluster, forgetVolume, remove } from "../actions/object";
-import { v1, type V1 } from "../api/client";
+import { hasRole, v1, type V1 } from "../api/client";
 import type { LocalVolume } from "../api/docker";
 import { bytes, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
@@ -98,7 +98,7 @@ export function Volumes() {
           )}
         </Loaded>
       </Card>
-      <ClusterBackup />
+      {hasRole("admin") && <ClusterBackup />}
     </Page>
   );
 }

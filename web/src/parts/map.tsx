@@ -1,7 +1,7 @@
 // What runs where: each node with its tasks. Its size is bounded, however large the cluster is.
 
 import { useState } from "preact/hooks";
-import type { V1 } from "../api/client";
+import { seesMachines, type V1 } from "../api/client";
 import type { Node, Task } from "../api/docker";
 import { counted, number, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
@@ -19,7 +19,7 @@ const TASKS_MAX = 48;
 
 export function ClusterMap() {
   const { node, tasksByNode } = cluster.use();
-  const usage = useUsage({ seconds: 60, points: 6 }).data;
+  const usage = useUsage({ seconds: 60, points: 6 }, seesMachines()).data;
   const [pointed, setPointed] = useState<string>();
   const live = (id: string) => tasksByNode.get(id)?.filter((it) => !hasEnded(it)) ?? [];
 

@@ -1,7 +1,7 @@
 // What something has used, for up to a day.
 
 import { useMemo, useState } from "preact/hooks";
-import { type Call, v1, type V1 } from "../api/client";
+import { ApiError, type Call, v1, type V1 } from "../api/client";
 import { bytes } from "../format";
 import { useLoad } from "../state/load";
 import { Chart, type Line, LINES_MAX } from "../ui/chart";
@@ -14,8 +14,13 @@ const SAMPLE_MS = 10_000;
 type Query = Call<"get", "/usage/history">["query"];
 type Measure = Exclude<keyof V1["UsageSeries"], "Name">;
 
-export function useUsage(query: Query) {
-  const load = (signal: AbortSignal) => v1("get", "/usage/history", { query, signal });
+export function useUsage(query: Query, isAllowed = true) {
+  const load = (signal: AbortSignal) =>
+    isAllowed
+      ? v1("get", "/usage/history", { query, signal })
+      : Promise.reject(
+          new ApiError(403, "permission_denied", "This needs a grant for all stacks."),
+        );
   // The answer changes once in a step, and a long span makes every node read many samples.
   const stepMs = (1000 * (query?.seconds ?? 0)) / (query?.points ?? 120);
   return useLoad(JSON.stringify(query), load, { everyMs: Math.max(SAMPLE_MS, stepMs) });
