@@ -1,6 +1,7 @@
 //! One object as a caller may see it: not at all, without passwords for a viewer, or whole for a deployer.
 
 use super::texts::Censor;
+use shoal_model::access::Role;
 use shoal_model::control::{
     Deployed, Explanation, NetworkView, NodeView, Phase, RouteView, ServicePlan, ServiceProgress,
     ServiceView, StackView,
@@ -12,11 +13,7 @@ use shoal_model::{Cluster, RecordedStack, Secret, Task, Volume};
 
 impl Censor<'_> {
     pub(super) fn service(self, mut view: ServiceView) -> Option<ServiceView> {
-        let stack = view.service.stack();
-        if !self.sight.sees(stack) {
-            return None;
-        }
-        if !self.sight.deploys(stack) {
+        if self.role_in(view.service.stack())? < Role::Deployer {
             let history = std::mem::take(&mut view.service.history);
             let redact =
                 |version: SpecVersion| SpecVersion { spec: version.spec.redacted(), ..version };
@@ -32,11 +29,9 @@ impl Censor<'_> {
     }
 
     pub(super) fn task(self, mut task: Task) -> Option<Task> {
-        if !self.sight.sees(task.stack()) {
-            return None;
-        }
+        let role = self.role_in(task.stack())?;
         self.refusals(&mut task.status.refusals);
-        if !self.sight.deploys(task.stack()) {
+        if role < Role::Deployer {
             return Some(task.redacted());
         }
         self.texts([&mut task.status.err, &mut task.status.message]);

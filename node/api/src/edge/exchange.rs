@@ -150,12 +150,22 @@ fn with_daemon_headers(mut response: Response) -> Response {
     response
 }
 
+/// Whether the path reads, creates, updates or removes one service, secret or config, which takes little work.
+fn is_about_one_object(path: &str) -> bool {
+    match path.split('/').collect::<Vec<_>>()[..] {
+        ["", kind, _] | ["", kind, _, "update"] => {
+            matches!(kind, "services" | "secrets" | "configs")
+        }
+        _ => false,
+    }
+}
+
 /// Parsing and filtering take as long as the request says. A large one therefore leaves the runtime's threads, which also
-/// send the node's heartbeats. So does a request that has had to wait for its turn.
+/// send the node's heartbeats. So does a request that has had to wait for its turn, unless it is about one object.
 async fn schedule(table: Table, api: Api, request: Request) -> Response {
     let uri = request.uri().clone();
     let turn = api.turns.take(&api.caller, uri.path()).await;
-    if turn.is_some() {
+    if turn.is_some() && (api.caller.is_reader() || !is_about_one_object(uri.path())) {
         return shoal_spawn::poll_blocking(table.answer(api, request)).await;
     }
     let kind = request.headers().get(http::header::CONTENT_TYPE);
