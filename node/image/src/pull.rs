@@ -7,7 +7,8 @@ use crate::index::{ImageRecord, Origin};
 use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, complete, layers_of};
 use crate::progress::ProgressSink;
 use crate::registry::{Fetched, Registry, RegistryAuth, RegistryError};
-use crate::store::{ImageStore, ResolveError, layer_names};
+use crate::store::{ImageStore, ImageStoreOptions, ResolveError, layer_names};
+use shoal_http::Reach;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -84,8 +85,10 @@ impl ImageStore {
         &self,
         reference: &Reference,
         auth: RegistryAuth,
+        reach: Reach,
     ) -> Result<(), RegistryError> {
-        Registry::check_credentials(&self.inner.options, reference, auth).await
+        let options = ImageStoreOptions { reach, ..self.inner.options.clone() };
+        Registry::check_credentials(&options, reference, auth).await
     }
 
     /// Pulls an image and gives it the requested name. Dropping the future leaves nothing visible.
@@ -199,8 +202,11 @@ impl ImageStore {
     ) -> Result<Vec<u8>, PullError> {
         let config = &manifest.config;
         let content = &self.inner.content;
+        // A push keeps only the digest of the manifest that it has sent.
+        let is_known = content.has_blob(manifest_digest)
+            || self.inner.index().digests.keys().any(|name| name.digest() == Some(manifest_digest));
         match content.read_document(&config.digest) {
-            Ok(bytes) if content.has_blob(manifest_digest) => Ok(bytes),
+            Ok(bytes) if is_known => Ok(bytes),
             _ => Ok(registry.document(&config.digest, config.size).await?),
         }
     }

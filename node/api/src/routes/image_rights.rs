@@ -8,7 +8,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use http::StatusCode;
 use shoal_engine::EngineError;
-use shoal_image::{Image, Reference};
+use shoal_image::{Image, Reach, Reference};
 use shoal_model::access::Role;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::control::request::ListAllowances;
@@ -89,6 +89,18 @@ pub(super) async fn is_allowed(api: &Api, name: &Reference) -> ApiResult<bool> {
     }
     let patterns = allowed_patterns(api, None).await?;
     Ok(patterns.iter().any(|pattern| stack_images::matches(pattern, name)))
+}
+
+/// How far the daemon goes to check the caller's credentials for `registry`. A private one must have an allowed image.
+pub(super) async fn login_reach(api: &Api, registry: &str) -> ApiResult<Reach> {
+    let is_in_registry = |pattern: &String| {
+        let example = Reference::parse_name(&pattern.replace('*', "x"));
+        pattern == "*" || example.is_ok_and(|name| name.registry() == registry)
+    };
+    if !is_confined(api) || allowed_patterns(api, None).await?.iter().any(is_in_registry) {
+        return Ok(Reach::Anywhere);
+    }
+    Ok(Reach::Public)
 }
 
 /// The image of this node with a name or an id. One that the caller may not see does not exist.

@@ -1,5 +1,6 @@
 //! The daemon itself: ping, version, information.
 
+use super::image_rights::login_reach;
 use crate::body::Typed;
 use crate::caller::Permission::{Read, Write};
 use crate::cluster;
@@ -29,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
         get("/version", Read.logged_in(), version),
         get("/info", Read.logged_in(), info),
         get("/metrics", Read.admin(), metrics),
-        post("/auth", Write.admin(), login),
+        post("/auth", Write.deployer(), login),
     ]
 }
 
@@ -238,7 +239,8 @@ async fn login(State(api): State<Api>, Typed(body, _): Typed<wire::AuthConfig>) 
         (true, true) => RegistryAuth::Basic { username, password },
     };
     let registry = registry_host(&server);
-    match api.engine_unchecked().registry_login(registry, auth).await? {
+    let reach = login_reach(&api, registry).await?;
+    match api.engine_unchecked().registry_login(registry, auth, reach).await? {
         None => Ok(Json(wire::LoginResult {
             status: "Login Succeeded".into(),
             identity_token: identity,

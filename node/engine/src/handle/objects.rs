@@ -143,9 +143,10 @@ impl EngineHandle {
         &self,
         registry: &str,
         auth: RegistryAuth,
+        reach: shoal_image::Reach,
     ) -> Result<Option<String>> {
         let reference = reference(&format!("{registry}/login"))?;
-        match self.image_store().check_credentials(&reference, auth).await {
+        match self.image_store().check_credentials(&reference, auth, reach).await {
             Ok(()) => Ok(None),
             Err(RegistryError::Denied { message, .. }) => Ok(Some(message)),
             Err(err) => Err(image_error(ErrorKind::Unavailable)(&err)),

@@ -436,11 +436,16 @@ async fn a_token_server_gives_tokens_for_the_right_password_only() {
         assert!(text.contains("pull access denied"), "{text}");
         assert!(!text.contains("wrong"), "{text}");
     }
-    let checked = fixture.store.check_credentials(&name, basic("wrong")).await;
+    let checked =
+        fixture.store.check_credentials(&name, basic("wrong"), shoal_image::Reach::Anywhere).await;
     let text = chain(&checked.unwrap_err());
     assert!(text.contains("denied"), "{text}");
     assert_eq!(tokens.load(Ordering::Relaxed), 0);
-    fixture.store.check_credentials(&name, basic("myPassword")).await.unwrap();
+    fixture
+        .store
+        .check_credentials(&name, basic("myPassword"), shoal_image::Reach::Anywhere)
+        .await
+        .unwrap();
     let platform = Platform::default();
     let auth = Some(basic("myPassword"));
     let pulled = fixture.store.pull(&name, &platform, auth, ProgressSink::none());
@@ -463,8 +468,13 @@ async fn basic_credentials_are_checked_by_the_registry_itself() {
         username: "user".to_owned(),
         password: password.to_owned(),
     };
-    fixture.store.check_credentials(&name, basic("myPassword")).await.unwrap();
-    let checked = fixture.store.check_credentials(&name, basic("wrong")).await;
+    fixture
+        .store
+        .check_credentials(&name, basic("myPassword"), shoal_image::Reach::Anywhere)
+        .await
+        .unwrap();
+    let checked =
+        fixture.store.check_credentials(&name, basic("wrong"), shoal_image::Reach::Anywhere).await;
     let text = chain(&checked.unwrap_err());
     assert!(text.contains("denied"), "{text}");
 }

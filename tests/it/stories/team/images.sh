@@ -176,6 +176,7 @@ registries() {
     dockerfile "FROM $PRIVATE/app:1" 'RUN true'
     refused 'has no public address' try
     refused 'only if it could pull that' run_as_dan near "$PRIVATE/app@${pinned#*@}" --with-registry-auth
+    refused 'has no public address' dan "${login[@]}" "$PRIVATE"
     shoal stack allow shop --image "$PRIVATE/*"
     dan "${login[@]}" "$PRIVATE"
     try
