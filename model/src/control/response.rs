@@ -6,8 +6,8 @@ use super::progress::{Deployed, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
+use crate::access::IdentityView;
 use crate::access::allowance::Allowance;
-use crate::access::{CredentialView, IdentityView};
 use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
@@ -93,7 +93,6 @@ pub enum ControlResponse {
     Identity(Box<IdentityView>),
     /// Part of a list of identities.
     Identities(Vec<IdentityView>),
-    Credential(Box<CredentialView>),
     AccessPort(Box<crate::access::port::PortView>),
     /// Part of a list of allowances.
     Allowances(Vec<Allowance>),
@@ -237,7 +236,6 @@ response!(Replacement(Box<Replacement>));
 response!(AccessPort(Box<crate::access::port::PortView>));
 response!(Identity(Box<IdentityView>));
 response!(Identities(Vec<IdentityView>));
-response!(Credential(Box<CredentialView>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

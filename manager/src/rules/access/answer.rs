@@ -92,7 +92,6 @@ pub(super) fn frame(
         | Frame::Replacement(_)
         | Frame::Providers(_)
         | Frame::ProviderLogin(_)
-        | Frame::Credential(_)
         | Frame::Identity(_)
         | Frame::Identities(_) => return None,
     })
