@@ -4,6 +4,7 @@ use crate::flow::{PORT, netd_pid};
 use crate::flows::{Flows, Stage};
 use crate::harness::{TestCluster, docker_program, eventually, shoal_program, with_program};
 use crate::netcheck;
+use crate::stories::play;
 use serde_json::{Value, json};
 use shoal_model::level::{FEATURE_LEVEL, HOLD_LABEL};
 use std::cell::Cell;
@@ -29,6 +30,7 @@ fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
     with_program(old.clone(), 3, 2, &[], async |test| {
         let mut run = Run::start(test).await;
         let old_level = level(run.test).await;
+        play(run.test, "team/upgraded before", &[]).await;
         run.test
             .shoal("manager1", &format!("node update --label-add {HOLD_LABEL}=1 worker1"))
             .await;
@@ -38,6 +40,7 @@ fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
         run.test.shoal("manager1", &format!("node update --label-rm {HOLD_LABEL} worker1")).await;
         run.install(&this, &MANAGERS_FIRST).await;
         wait_for_level(run.test, FEATURE_LEVEL).await;
+        play(run.test, "team/upgraded after", &[]).await;
         run.finish().await;
     });
 }
