@@ -22,6 +22,8 @@ const CERTIFICATES_MAX: usize = 20;
 const CHILDREN_MAX: usize = 10;
 /// The sessions of one subject of a provider. A further one replaces the oldest.
 const SESSIONS_MAX: usize = 100;
+/// How long the trade of an invitation can be repeated by a client that has lost the answer.
+pub(super) const REPEAT_MAX: Duration = Duration::from_secs(300);
 /// Of a subject, and of the name of a device.
 const TEXT_CHARS_MAX: usize = 255;
 
@@ -140,7 +142,8 @@ fn handed_in<'a>(
     })
 }
 
-/// Trades an invitation for a certificate. The same trade may be asked for again, and then writes nothing.
+/// Trades an invitation for a certificate. The same trade may be asked for again, and then writes nothing. That works
+/// only for [`REPEAT_MAX`], because a used invitation and a certificate prove nothing: neither is kept secret.
 pub(crate) fn redeem_invitation(
     state: &State,
     invitation: &CredentialDigest,
@@ -148,8 +151,10 @@ pub(crate) fn redeem_invitation(
     device: &str,
     now: Timestamp,
 ) -> Result<(Vec<StoreAction>, Credential), Failure> {
-    let stored = state.credential_by_digest(&certificate);
-    if let Some(stored) = stored.filter(|stored| stored.invitation == Some(invitation.id())) {
+    let is_repeated = |stored: &&Credential| {
+        stored.invitation == Some(invitation.id()) && now < stored.meta.created_at.plus(REPEAT_MAX)
+    };
+    if let Some(stored) = state.credential_by_digest(&certificate).filter(is_repeated) {
         return Ok((Vec::new(), stored.clone()));
     }
     let (identity, used) = handed_in(state, invitation, CredentialKind::Invitation, now)?;

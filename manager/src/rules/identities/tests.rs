@@ -216,3 +216,13 @@ fn streams_outlast_a_new_grant_but_not_a_lost_one() {
     assert!(!keeps_roles(&both, &access(&[viewer])));
     assert!(!keeps_roles(&Access::root(), &both));
 }
+
+#[test]
+fn trade_can_be_repeated_only_for_a_short_time() {
+    let mut world = World::new();
+    let laptop = world.log_in();
+    assert_eq!(world.trade("first", "laptop"), Some(Vec::new()));
+    world.now = world.now.plus(credentials::REPEAT_MAX);
+    assert_eq!(world.trade("first", "laptop"), None);
+    assert_eq!(world.refusal(laptop), None);
+}
