@@ -18,6 +18,12 @@ impl Handler for GetAccessPort {
 
 impl Handler for OpenAccessPort {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        if self.retired_root.is_some() && call.credential.is_some() {
+            return Err(Failure::precondition(
+                "a new root ends all logins, also yours: run `shoal access open --new-root` on a \
+                 manager, where you need none",
+            ));
+        }
         let now = call.context.clock.now();
         let decide = |state: &State| {
             let cluster = cluster(state)?;

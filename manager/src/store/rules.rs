@@ -29,6 +29,11 @@ pub(super) trait Rules: Stored {
         Ok(())
     }
 
+    /// The objects that are removed in the same entry when this one replaces `before`. Their own rules are not asked.
+    fn ended_by_update(&self, _state: &State, _before: &Self) -> Vec<ObjectKey> {
+        Vec::new()
+    }
+
     /// Swaps large parts for equal ones that the store already holds.
     fn share_memory(&mut self, _state: &State, _before: Option<&Self>) {}
 
@@ -64,7 +69,11 @@ impl Transaction<'_> {
         let mut object = checked_copy(self, object, Some(before))?;
         object.check_update(self, before)?;
         *object.meta_mut() = *before.meta();
+        let ended = object.ended_by_update(self.state, before);
         self.replace(object);
+        for key in ended {
+            self.delete(key);
+        }
         Ok(())
     }
 

@@ -28,7 +28,7 @@ pub(crate) struct OpenArgs {
     /// Remove the name, so that a route may have it
     #[arg(long, conflicts_with = "name")]
     pub(crate) no_name: bool,
-    /// Replace the root certificate that clients verify the port with; all need new invitations and tokens
+    /// Replace the root certificate that clients verify the port with; ends all logins and removes all tokens
     #[arg(long)]
     pub(crate) new_root: bool,
 }

@@ -35,6 +35,12 @@ async fn open(client: &Client, args: OpenArgs) -> Result<()> {
     let name = if args.no_name { Some(String::new()) } else { args.name };
     let request = OpenPort { port: args.port, name, new_root: Some(args.new_root) };
     let report = client.v1(&OPEN, &[]).body(&request).send().await?;
+    if args.new_root {
+        eprintln!(
+            "All logins and invitations have ended, and all tokens are removed. Users keep their \
+             grants: `shoal user invite NAME` lets a person in again."
+        );
+    }
     require_all(&report, ListenerState::Listening, "does not listen")?;
     show(&report)?;
     eprintln!(

@@ -6,6 +6,7 @@ use crate::store::rules::Rules;
 use crate::store::state::State;
 use crate::store::table::Indexed;
 use crate::store::transaction::Transaction;
+use shoal_model::access::IdentityKind;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::{Cluster, NodeRole};
 
@@ -23,6 +24,20 @@ impl Rules for Cluster {
     fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
         (self.id != before.id || self.last_raft_id < before.last_raft_id)
             .then_some("its id can't change and its Raft id counter can't decrease")
+    }
+
+    /// Whoever has the old root of the access port may have collected credentials, and need not check the new one. A token's
+    /// identity can't get another credential, so it goes too.
+    fn ended_by_update(&self, state: &State, before: &Self) -> Vec<ObjectKey> {
+        let (Some(old), Some(new)) = (&before.access_port, &self.access_port) else {
+            return Vec::new();
+        };
+        if old.root.certificate_der == new.root.certificate_der {
+            return Vec::new();
+        }
+        let credentials = state.credentials().map(|found| ObjectKey::Credential(found.id));
+        let tokens = state.identities().filter(|found| found.kind == IdentityKind::Token);
+        credentials.chain(tokens.map(|found| ObjectKey::Identity(found.id))).collect()
     }
 
     fn removal_obstacle(&self, _state: &State) -> Option<&'static str> {

@@ -43,5 +43,17 @@ shoal access close
 is 0 listeners 7444
 shoal access open
 is OK ping 7444
-shoal access open --new-root
+
+# A new root ends all credentials, also for a client that does not check the server.
+port_address=${port_address%:*}:7444
+invite anna --role admin
+link=$(shoal user invite anna)
+refused 'on a manager' as anna shoal access open --new-root
+is 200 as anna status_of /shoal/v1/whoami -k
+has 'All logins' shoal access open --new-root
 refused 'certificate' ping 7444
+soon is 401 as probe status_of /shoal/v1/whoami -k
+is 401 as anna status_of /shoal/v1/whoami -k
+is 403 status_of /shoal/v1/login/invitation -k -H 'Content-Type: application/json' -d "{\"Invitation\": \"${link##*/}\", \"Certificate\": \"AAAA\"}"
+is '' shoal token ls -q
+is anna shoal user ls -q
