@@ -23,7 +23,7 @@ impl Handler for CreateIdentity {
         let now = call.context.clock.now();
         let decide = |state: &State| {
             providers::settings::check_user(state, &self, now)?;
-            Ok((lifecycle::create(state, &self, now)?, ()))
+            Ok((lifecycle::create(state, &self, call.credential, now)?, ()))
         };
         call.context.propose_decided(call.state, decide).await?;
         written(call, &self.name)
@@ -34,8 +34,9 @@ impl Handler for InviteAgain {
     async fn handle(self, call: Call<'_>) -> Result<IdentityView, Failure> {
         let Self { name, invitation } = self;
         let now = call.context.clock.now();
-        let decide =
-            |state: &State| Ok((lifecycle::invite_again(state, &name, &invitation, now)?, ()));
+        let decide = |state: &State| {
+            Ok((lifecycle::invite_again(state, &name, &invitation, call.credential, now)?, ()))
+        };
         call.context.propose_decided(call.state, decide).await?;
         written(call, &name)
     }

@@ -113,6 +113,7 @@ pub(super) struct Indexes {
     pub(super) label_sources: OrdMap<ServiceId, Arc<Source>>,
     pub(super) translation: LazyTranslation,
     pub(super) credentials_by_identity: OrdSet<(IdentityId, CredentialId)>,
+    pub(super) credentials_by_parent: OrdSet<(CredentialId, CredentialId)>,
 }
 
 /// The digest in the name of an image, if there is one, and the full name.

@@ -14,7 +14,7 @@ use shoal_model::access::oidc::SUBJECT;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::identity::{
     CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewToken, REMOVE_TOKEN,
-    REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, TOKENS, USER, USERS, WHOAMI,
+    REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, Role, TOKENS, USER, USERS, WHOAMI,
 };
 use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};
 use std::collections::BTreeMap;
@@ -33,7 +33,12 @@ pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()
                 let text = "say what to revoke: add `--role`, `--stack`, `--hostname` or `--port`";
                 return Err(CliError::Usage(text.to_owned()));
             }
-            show_grants(&client.v1(&REVOKE, &[&name]).body(&revocation).send().await?)
+            let was_admin = is_admin(client, &name).await;
+            let after = client.v1(&REVOKE, &[&name]).body(&revocation).send().await?;
+            if was_admin && !has_admin_role(&after) {
+                warn_of_what_stays(&name);
+            }
+            show_grants(&after)
         }
         UserCommand::Ls { name: None, table } => print(&identities::users(
             &client.v1(&USERS, &[]).send().await?,
@@ -46,7 +51,11 @@ pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()
         UserCommand::Rm { names, login } => {
             let query = RemoveUserQuery { login };
             for_each(&names, async |name| {
+                let was_admin = is_admin(client, name).await;
                 client.v1(&REMOVE_USER, &[name]).query(&query).send().await?;
+                if was_admin {
+                    warn_of_what_stays(name);
+                }
                 print(&format!("{}\n", query.login.as_deref().unwrap_or(name)))
             })
             .await
@@ -76,12 +85,32 @@ pub(super) async fn token(client: &Client, command: TokenCommand) -> Result<()> 
         }
         TokenCommand::Rm { names } => {
             for_each(&names, async |name| {
+                let was_admin = is_admin(client, name).await;
                 client.v1(&REMOVE_TOKEN, &[name]).send().await?;
+                if was_admin {
+                    warn_of_what_stays(name);
+                }
                 print(&format!("{name}\n"))
             })
             .await
         }
     }
+}
+
+/// A failure is left to the request that follows.
+async fn is_admin(client: &Client, name: &str) -> bool {
+    client.v1(&USER, &[name]).send().await.is_ok_and(|found| has_admin_role(&found))
+}
+
+fn has_admin_role(identity: &Identity) -> bool {
+    identity.grants.iter().any(|grant| grant.role == Role::Admin)
+}
+
+fn warn_of_what_stays(admin: &str) {
+    eprintln!(
+        "WARNING: what `{admin}` has made as an admin stays: users, tokens, grants, providers, and \
+         logins from invitations that were used. `shoal audit --user {admin}` shows what it did."
+    );
 }
 
 pub(super) async fn whoami(client: &Client, format: &FormatArgs) -> Result<()> {

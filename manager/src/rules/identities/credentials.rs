@@ -71,6 +71,21 @@ pub(crate) fn credential(
     })
 }
 
+/// Makes `new` end with the login `parent_id` at the latest. `None` is root, who has no login.
+pub(super) fn tie(
+    state: &State,
+    new: &mut Credential,
+    parent_id: Option<CredentialId>,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    if let Some(id) = parent_id {
+        let login = state.login(id, now).map_err(RpcError::from)?;
+        new.parent = parent_id;
+        new.expires_at = new.expires_at.into_iter().chain(login.expires_at).min();
+    }
+    Ok(())
+}
+
 /// The writes that store `new` within the bounds. There are none if an earlier attempt has stored it.
 pub(crate) fn store(
     state: &State,
@@ -90,7 +105,9 @@ pub(crate) fn store(
         return Err(Failure::precondition(format!("user `{name}` has expired: create it again")));
     }
     let is_alike = |old: &&Credential| {
-        (old.kind, old.parent, &old.subject) == (new.kind, new.parent, &new.subject)
+        // A person has one invitation, whoever has made it.
+        (old.kind, &old.subject) == (new.kind, &new.subject)
+            && (old.parent == new.parent || new.kind == CredentialKind::Invitation)
     };
     let mut alike: Vec<_> = state.credentials_by_identity(identity.id).filter(is_alike).collect();
     let most = match new.kind {
@@ -188,8 +205,7 @@ fn child(
     }
     let wanted = NewCredential { kind, digest, lifetime: None, subject: login.subject };
     let mut new = credential(identity, &wanted, now)?;
-    new.parent = Some(parent_id);
-    new.expires_at = new.expires_at.into_iter().chain(login.expires_at).min();
+    tie(state, &mut new, Some(parent_id), now)?;
     Ok((store(state, identity, &new, now)?, new))
 }
 

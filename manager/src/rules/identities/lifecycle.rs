@@ -12,7 +12,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::CreateIdentity;
 use shoal_model::error::printable;
 use shoal_model::rpc::ErrorCode;
-use shoal_model::{IdentityId, Meta, Timestamp};
+use shoal_model::{CredentialId, IdentityId, Meta, Timestamp};
 use std::time::Duration;
 
 const IDENTITIES_MAX: usize = 2_000;
@@ -38,9 +38,11 @@ pub(crate) fn view(state: &State, identity: &Identity, now: Timestamp) -> Identi
 }
 
 /// The writes that make an identity and its first credential. It takes the place of one of that name that has expired.
+/// An invitation ends with the login `maker`.
 pub(crate) fn create(
     state: &State,
     request: &CreateIdentity,
+    maker: Option<CredentialId>,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     if state.identity(request.id).is_some() {
@@ -64,6 +66,8 @@ pub(crate) fn create(
         let mut first = credentials::credential(&identity, first, now)?;
         if first.kind == CredentialKind::Token {
             first.expires_at = identity.expires_at;
+        } else {
+            credentials::tie(state, &mut first, maker, now)?;
         }
         actions.extend(credentials::store(state, &identity, &first, now)?);
     }
@@ -134,11 +138,12 @@ fn taken(holder: &Identity) -> Failure {
     Failure::new(ErrorCode::AlreadyExists, message)
 }
 
-/// The writes that give a person a new invitation. An earlier one stops working.
+/// The writes that give a person a new invitation, which ends with the login `maker`. An earlier one stops working.
 pub(crate) fn invite_again(
     state: &State,
     name: &str,
     invitation: &NewCredential,
+    maker: Option<CredentialId>,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     validate_name(name)?;
@@ -153,7 +158,9 @@ pub(crate) fn invite_again(
              another name"
         )));
     }
-    credentials::store(state, identity, &credentials::credential(identity, invitation, now)?, now)
+    let mut new = credentials::credential(identity, invitation, now)?;
+    credentials::tie(state, &mut new, maker, now)?;
+    credentials::store(state, identity, &new, now)
 }
 
 /// The write that changes an identity's grants. `None` if they stay as they are.
@@ -177,8 +184,10 @@ pub(crate) const fn removal(id: IdentityId) -> StoreAction {
 pub(crate) fn clean_up(state: &State, now: Timestamp) -> Pass {
     let mut pass = Pass::default();
     let is_over = |end: Option<Timestamp>| end.is_some_and(|end| end <= now);
+    let is_forgotten =
+        |identity: &Identity| is_over(identity.expires_at.map(|end| end.plus(KEPT_EXPIRED)));
     for identity in state.identities() {
-        if is_over(identity.expires_at.map(|end| end.plus(KEPT_EXPIRED))) {
+        if is_forgotten(identity) {
             pass.actions.push(removal(identity.id));
             continue;
         }
@@ -187,7 +196,10 @@ pub(crate) fn clean_up(state: &State, now: Timestamp) -> Pass {
                 && is_over(found.expires_at)
         };
         let goes_with_parent = |found: &Credential| {
-            found.parent.and_then(|id| state.credential(id)).is_some_and(|parent| is_due(parent))
+            found.parent.and_then(|id| state.credential(id)).is_some_and(|parent| {
+                is_due(parent)
+                    || state.identity(parent.identity_id).is_some_and(|maker| is_forgotten(maker))
+            })
         };
         let due = state.credentials_by_identity(identity.id).filter(|found| is_due(found));
         let own = due.filter(|found| !goes_with_parent(found));

@@ -67,9 +67,9 @@ impl World {
             lifetime,
             credential: Some(credential),
         };
-        let actions = lifecycle::create(&self.state, &request, self.now).unwrap();
+        let actions = lifecycle::create(&self.state, &request, None, self.now).unwrap();
         assert!(self.applies(actions));
-        assert_eq!(lifecycle::create(&self.state, &request, self.now), Ok(Vec::new()));
+        assert_eq!(lifecycle::create(&self.state, &request, None, self.now), Ok(Vec::new()));
     }
 
     fn token(&mut self, text: &str, lifetime: Duration) -> CredentialDigest {
@@ -130,7 +130,7 @@ fn invitation_is_no_login_and_ends_with_its_time_or_its_successor() {
     let mut world = World::new();
     assert_eq!(world.refusal(invitation("first")), Some(LoginRefusal::Unknown));
     let second = first(CredentialKind::Invitation, invitation("second"));
-    let actions = lifecycle::invite_again(&world.state, "anna", &second, world.now).unwrap();
+    let actions = lifecycle::invite_again(&world.state, "anna", &second, None, world.now).unwrap();
     assert!(world.applies(actions));
     assert_eq!(world.trade("first", "laptop"), None);
     assert!(world.trade("second", "laptop").is_some());
@@ -225,4 +225,82 @@ fn trade_can_be_repeated_only_for_a_short_time() {
     world.now = world.now.plus(credentials::REPEAT_MAX);
     assert_eq!(world.trade("first", "laptop"), None);
     assert_eq!(world.refusal(laptop), None);
+}
+
+/// The token `ci` is an admin for an hour, and its browser has made the invitation `second` for `anna`.
+fn invited_by_admin() -> (World, CredentialDigest) {
+    let mut world = World::new();
+    let token = world.token("token", DAY / 24);
+    change_admin(&mut world, &GrantChange::Add(grant(Role::Admin, &[])));
+    let session = world.session(token, "browser");
+    let actions = invite(&world, session, "second");
+    assert!(world.applies(actions));
+    assert_eq!(world.trade("first", "laptop"), None);
+    assert!(world.trade("second", "laptop").is_some());
+    (world, token)
+}
+
+fn invite(world: &World, maker: CredentialDigest, text: &str) -> Vec<StoreAction> {
+    let new = first(CredentialKind::Invitation, invitation(text));
+    lifecycle::invite_again(&world.state, "anna", &new, Some(maker.id()), world.now).unwrap()
+}
+
+fn change_admin(world: &mut World, change: &GrantChange) {
+    let write = lifecycle::change_grants(world.state.identity_by_name("ci").unwrap(), change);
+    assert!(world.applies(Vec::from_iter(write.unwrap())));
+}
+
+fn remove_admin(world: &mut World) {
+    let id = world.state.identity_by_name("ci").unwrap().id;
+    assert!(world.applies(vec![lifecycle::removal(id)]));
+}
+
+#[test]
+fn invitation_ends_with_its_maker_or_its_makers_login() {
+    let (mut world, _) = invited_by_admin();
+    remove_admin(&mut world);
+    assert_eq!(world.state.credentials().count(), 0);
+
+    let (mut world, token) = invited_by_admin();
+    assert!(world.applies(vec![credentials::removal(token.id())]));
+    assert_eq!(world.state.credentials().count(), 0);
+
+    let (mut world, _) = invited_by_admin();
+    world.now = world.now.plus(DAY / 24);
+    assert_eq!(world.trade("second", "laptop"), None);
+}
+
+#[test]
+fn invitation_ends_with_its_makers_role() {
+    let (mut world, token) = invited_by_admin();
+    let (stacks, hosts, ports) = (Vec::new(), Vec::new(), Vec::new());
+    change_admin(
+        &mut world,
+        &GrantChange::Remove { role: Some(Role::Admin), stacks, hosts, ports },
+    );
+    assert_eq!(world.trade("second", "laptop"), None);
+    assert_eq!(world.refusal(token), None);
+    let late = invite(&world, token, "third");
+    assert!(!world.applies(late));
+}
+
+#[test]
+fn login_outlasts_the_admin_who_has_invited() {
+    let (mut world, _) = invited_by_admin();
+    let actions = world.trade("second", "laptop").unwrap();
+    assert!(world.applies(actions));
+    remove_admin(&mut world);
+    assert_eq!(world.refusal(certificate("laptop")), None);
+}
+
+#[test]
+fn invitation_and_its_expired_maker_are_forgotten_in_one_pass() {
+    let (mut world, token) = invited_by_admin();
+    let actions = invite(&world, token, "third");
+    assert!(world.applies(actions));
+    world.now = world.now.plus(KEPT_EXPIRED + DAY);
+    let actions = lifecycle::clean_up(&world.state, world.now).actions;
+    assert_eq!(actions.len(), 1);
+    assert!(world.applies(actions));
+    assert_eq!(world.state.credentials().count(), 0);
 }

@@ -133,7 +133,7 @@ impl World {
             credential: None,
         };
         settings::check_user(&self.state, &request, self.now)?;
-        self.apply(lifecycle::create(&self.state, &request, self.now)?);
+        self.apply(lifecycle::create(&self.state, &request, None, self.now)?);
         Ok(())
     }
 

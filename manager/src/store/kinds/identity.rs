@@ -1,7 +1,8 @@
-//! Identities and their credentials. No credential outlives its identity or its parent, not even by one entry.
+//! Identities and their credentials. No credential outlives its identity or its parent, not even by one entry. The parent of an
+//! invitation is the login of the admin who has made it, and so may be of another identity.
 
 use crate::store::indexes::Indexes;
-use crate::store::rules::Rules;
+use crate::store::rules::{Rules, invalid};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use crate::store::transaction::Transaction;
@@ -23,18 +24,34 @@ impl Rules for Identity {
         (self.name != before.name).then_some("an identity can't be renamed")
     }
 
+    fn ended_by_update(&self, state: &State, _before: &Self) -> Vec<ObjectKey> {
+        if self.access().is_admin() {
+            return Vec::new();
+        }
+        let made = state.credentials_by_identity(self.id).flat_map(|own| children(state, own.id));
+        let invitations = made.filter(|found| found.kind == CredentialKind::Invitation);
+        invitations.map(|found| ObjectKey::Credential(found.id)).collect()
+    }
+
     fn release(&self, transaction: &mut Transaction<'_>) {
-        delete_credentials(transaction, self.id, |_| true);
+        let own = transaction.state.credentials_by_identity(self.id).map(|own| own.id).collect();
+        delete_credentials(transaction, own);
     }
 }
 
 impl Indexed for Credential {
     fn add_to(&self, indexes: &mut Indexes) {
         indexes.credentials_by_identity.insert((self.identity_id, self.id));
+        if let Some(parent) = self.parent {
+            indexes.credentials_by_parent.insert((parent, self.id));
+        }
     }
 
     fn remove_from(&self, indexes: &mut Indexes) {
         indexes.credentials_by_identity.remove(&(self.identity_id, self.id));
+        if let Some(parent) = self.parent {
+            indexes.credentials_by_parent.remove(&(parent, self.id));
+        }
     }
 }
 
@@ -47,25 +64,34 @@ impl Rules for Credential {
         if state.identity(self.identity_id).is_none() {
             return Err(Rejection::NotFound(ObjectKey::Identity(self.identity_id)));
         }
-        let lost_parent = self.parent.filter(|&parent| state.credential(parent).is_none());
-        lost_parent.map_or(Ok(()), |parent| Err(Rejection::NotFound(ObjectKey::Credential(parent))))
+        let Some(parent_id) = self.parent else { return Ok(()) };
+        let lost = Rejection::NotFound(ObjectKey::Credential(parent_id));
+        let maker = state.identity(state.credential(parent_id).ok_or(lost)?.identity_id);
+        if self.kind == CredentialKind::Invitation
+            && !maker.is_some_and(|maker| maker.access().is_admin())
+        {
+            return Err(invalid(ObjectKey::Credential(self.id), "its maker is no admin"));
+        }
+        Ok(())
     }
 
     fn release(&self, transaction: &mut Transaction<'_>) {
-        delete_credentials(transaction, self.identity_id, |other| other.parent == Some(self.id));
+        let made = children(transaction.state, self.id).map(|child| child.id).collect();
+        delete_credentials(transaction, made);
     }
 }
 
-fn delete_credentials(
-    transaction: &mut Transaction<'_>,
-    identity_id: IdentityId,
-    is_meant: impl Fn(&Credential) -> bool,
-) {
-    let meant =
-        transaction.state.credentials_by_identity(identity_id).filter(|found| is_meant(found));
-    let keys: Vec<_> = meant.map(|found| ObjectKey::Credential(found.id)).collect();
-    for key in keys {
-        transaction.delete(key);
+fn children(state: &State, parent: CredentialId) -> impl Iterator<Item = &Credential> {
+    let ids = (parent, CredentialId::MIN)..=(parent, CredentialId::MAX);
+    let entries = state.indexes.credentials_by_parent.range(ids);
+    entries.filter_map(|&(_, id)| state.credential(id)).map(|found| &**found)
+}
+
+/// Deletes these credentials, and all that descend from them.
+fn delete_credentials(transaction: &mut Transaction<'_>, mut ids: Vec<CredentialId>) {
+    while let Some(id) = ids.pop() {
+        ids.extend(children(transaction.state, id).map(|child| child.id));
+        transaction.delete(ObjectKey::Credential(id));
     }
 }
 

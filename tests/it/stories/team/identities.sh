@@ -123,7 +123,12 @@ shoal token rm ci
 refused 'ask an admin' name_of ci
 has 'works again: anna, boss, late, brief' shoal init --force-new-cluster
 
+# An admin's open invitations end with it, and its removal says what stays.
+soon is boss name_of boss
+left=$(as boss shoal user invite anna)
+has 'shoal audit --user boss' shoal user rm boss
+refused 'ask an admin' log_in thief "$left"
+
 # A user that is made again has none of the old logins.
-shoal user rm boss
 shoal user invite boss --role admin
 refused 'ask an admin' name_of boss
