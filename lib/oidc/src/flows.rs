@@ -79,6 +79,7 @@ impl Issuer {
         flow: &Flow,
         redirect: Url,
     ) -> Result<Url, LoginError> {
+        let _turn = self.turn()?;
         let published = self.published().await?;
         let endpoint = endpoint(published.authorization.as_ref(), "authorization_endpoint")?;
         let client = (self.client(&published)?)
@@ -101,6 +102,7 @@ impl Issuer {
         redirect: Url,
         returned: BrowserReturn<'_>,
     ) -> Result<VerifiedToken, LoginError> {
+        let _turn = self.turn()?;
         let published = self.published().await?;
         // A code must not go to another provider than the one that it came from.
         let is_from_here = (returned.issuer)
@@ -122,6 +124,7 @@ impl Issuer {
     /// # Errors
     /// The provider can't be reached, has no device flow, or refuses the cluster's client.
     pub async fn begin_on_device(self: &Arc<Self>, flow: &Flow) -> Result<DeviceLogin, LoginError> {
+        let _turn = self.turn()?;
         let published = self.published().await?;
         let endpoint =
             endpoint(published.device_authorization.as_ref(), "device_authorization_endpoint")?;
@@ -156,6 +159,7 @@ impl Issuer {
         flow: &Flow,
         device_code: &str,
     ) -> Result<DeviceAnswer, LoginError> {
+        let _turn = self.turn()?;
         let published = self.published().await?;
         let client = self.client(&published)?.set_token_uri(token_url(&published)?);
         self.count_step()?;

@@ -9,6 +9,7 @@ use shoal_model::access::oidc::{Provider, ProviderSpec, Purpose, VerifiedToken};
 use shoal_model::error::ReportedError;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 /// Keys of this age are read again, so one that the provider has withdrawn stops counting.
@@ -19,6 +20,8 @@ const USABLE_FOR: Duration = Duration::from_secs(3600);
 const READ_PAUSE: Duration = Duration::from_secs(10);
 /// Bounds the steps of logins that one manager passes on to one provider.
 const STEPS_PER_SECOND_MAX: u32 = 20;
+/// The logins that may wait for one provider at a time. Each holds a connection of a stranger.
+const WAITING_MAX: usize = 16;
 
 /// The providers that this manager has had logins for.
 #[derive(Default)]
@@ -43,6 +46,7 @@ impl Issuers {
             published: Mutex::new(None),
             last_read: Arc::default(),
             steps: Mutex::new((Instant::now(), 0)),
+            turns: Semaphore::new(WAITING_MAX),
         });
         known.push(Arc::clone(&issuer));
         Some(issuer)
@@ -58,6 +62,7 @@ pub struct Issuer {
     last_read: Arc<tokio::sync::Mutex<Option<Read>>>,
     /// The start of the present second, and the steps in it.
     steps: Mutex<(Instant, u32)>,
+    turns: Semaphore,
 }
 
 struct Read {
@@ -80,6 +85,7 @@ impl Issuer {
         token: &str,
         audience: &str,
     ) -> Result<VerifiedToken, LoginError> {
+        let _turn = self.turn()?;
         match self.provider.spec.purpose {
             Purpose::Jobs(_) => self.verify(token, Recipient::Cluster { audience }).await,
             Purpose::People(_) => Err(LoginError::OtherPurpose),
@@ -110,6 +116,11 @@ impl Issuer {
             return Ok(published);
         }
         self.read().await.or_else(|err| self.younger_than(USABLE_FOR).ok_or(err))
+    }
+
+    /// Every step of a login holds one. Nobody waits for it, because a provider that hangs would make the queue endless.
+    pub(crate) fn turn(&self) -> Result<SemaphorePermit<'_>, ProviderError> {
+        self.turns.try_acquire().map_err(|_| ProviderError::Busy)
     }
 
     /// Counts a request that is about to be sent for a login.

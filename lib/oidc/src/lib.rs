@@ -17,7 +17,7 @@
 //! * A token chooses neither the algorithm, nor the key, nor an address. It can only name one of its provider's keys.
 //! * Only a job brings its own token. That of a person comes straight from the provider.
 //! * A login that has begun takes no memory here, so any manager can finish it.
-//! * Requests to a provider use HTTPS and follow no redirect. Their rate, their time and the size of their answers are bounded.
+//! * Requests to a provider use HTTPS and follow no redirect. Their rate, their number, their time and the size of their answers are bounded.
 #![forbid(unsafe_code)]
 
 mod crypto;

@@ -86,6 +86,8 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
 /// caller does not get.
 pub(crate) async fn ask_for_stranger<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
     require_manager(api)?;
+    // Acquiring fails only if the semaphore is closed, and nothing closes it.
+    let _turn = api.stranger_turns.acquire().await;
     let answer = api.control.control(Actor::root("stranger"), request.into()).await?;
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
     Ok(Response::from_frames(answer.take(wanted).try_collect().await?)?)

@@ -110,6 +110,7 @@ impl ApiServer {
                 version: options.version.into(),
                 git_commit: options.git_commit.into(),
                 issuers: Arc::default(),
+                stranger_turns: Arc::new(tokio::sync::Semaphore::new(crate::state::STRANGER_TURNS)),
                 turns: Arc::new(Turns::new()),
                 stopping: CancellationToken::new(),
             },

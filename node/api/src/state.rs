@@ -8,7 +8,11 @@ use crate::turns::Turns;
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+
+/// How many requests to the leader are under way for strangers at a time. The others wait.
+pub(crate) const STRANGER_TURNS: usize = 16;
 
 /// State shared by all handlers.
 #[derive(Clone)]
@@ -29,6 +33,8 @@ pub(crate) struct Api {
     pub(crate) git_commit: Arc<str>,
     /// The keys of the providers of OpenID Connect.
     pub(crate) issuers: Arc<shoal_oidc::Issuers>,
+    /// Has [`STRANGER_TURNS`] permits.
+    pub(crate) stranger_turns: Arc<Semaphore>,
     pub(crate) turns: Arc<Turns>,
     /// Ends streams that would otherwise outlive the server.
     pub(crate) stopping: CancellationToken,

@@ -134,3 +134,16 @@ step INPUT_COMMAND=remove INPUT_TOKEN="$stored"
 soon is '' docker service ls -q
 refused 'shoal token rm' with_session "$stored" user logout
 with_session "$stored" whoami
+
+# A provider that hangs has turns of its own, and holds up no other login.
+has URL post browser/begin '{}'
+kill -STOP "${started[0]}"
+waiting=()
+for number in {1..17}; do
+    post device/begin '{}' --interface 127.6.6.6 >"hanging$number.out" 2>&1 &
+    waiting+=($!)
+done
+( soon grep -q 'too many logins are under way' hanging{1..17}.out && has people api /shoal/v1/login/providers -m 3 ) && held_up=no || held_up=yes
+kill -CONT "${started[0]}"
+wait "${waiting[@]}"
+is no echo "$held_up"

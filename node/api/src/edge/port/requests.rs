@@ -26,15 +26,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::UnixStream;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The routes by which somebody gets a credential. Strangers reach no others.
 const LOGIN_PREFIX: &str = "/shoal/v1/login/";
 const LOGIN_BYTES_MAX: usize = 16 << 10;
-/// Logins that are worked on at a time. The others wait.
-const LOGIN_TURNS: usize = 16;
 /// The most bytes of a request's line and headers. Docker's client sends all its registry logins in one header.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The most connections of all who have logged in.
@@ -48,7 +45,6 @@ pub(super) struct Requests {
     connections: Connections,
     slots: Arc<Slots>,
     attempts: Attempts,
-    login_turns: Semaphore,
     /// Nobody stops or empties it, so no stream of the port is handed over to `shoal streams`.
     parking: Arc<Parking>,
 }
@@ -65,7 +61,6 @@ impl Requests {
             connections: Connections::new(logged_in_max * 3),
             slots: Arc::new(Slots::new(logged_in_max)),
             attempts: Attempts::default(),
-            login_turns: Semaphore::new(LOGIN_TURNS),
             parking: Arc::default(),
         }
     }
@@ -159,7 +154,7 @@ impl Requests {
         exchange::answer(self.table.clone(), api, Ok(request)).await
     }
 
-    /// The body is read before the request waits for its turn, so a slow client holds up nobody.
+    /// A login takes turns only where it asks the leader or a provider, so a slow client or provider holds up no other.
     async fn log_in(&self, address: SocketAddr, request: Request) -> ApiResult {
         if !self.attempts.admits(address.ip(), Instant::now()) {
             self.refused(address, "too many logins");
@@ -171,8 +166,6 @@ impl Requests {
             let message = format!("the body of a login has at most {LOGIN_BYTES_MAX} bytes");
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
         })?;
-        // Acquiring fails only if the semaphore is closed, and nothing closes it.
-        let _turn = self.login_turns.acquire().await;
         let api = self.api.for_caller(Caller::stranger(Some(address)));
         exchange::route(self.table.clone(), api, Request::from_parts(head, Body::from(body))).await
     }
