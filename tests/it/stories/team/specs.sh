@@ -57,6 +57,7 @@ in_file() {
 in_file '--bind /' 'volumes: ["/:/host"]'
 in_file 'driver options' 'volumes: ["root:/host"]' 'volumes: {root: {driver_opts: {type: none, o: bind, device: /}}}'
 in_file 'volume `bank_data` does not begin with' 'volumes: ["loot:/loot"]' 'volumes: {loot: {name: bank_data}}'
+in_file 'choose a subnet' 'networks: [office]' 'networks: {office: {ipam: {config: [{subnet: 10.60.0.0/24}]}}}'
 in_file 'CapabilityAdd' 'cap_add: [SYS_ADMIN]'
 in_file 'Shoal.Privileged' 'deploy: {labels: {shoal.privileged: "true"}}'
 in_file '--hostname bank.test' 'deploy: {labels: {shoal.routes: "bank.test:80"}}'

@@ -41,6 +41,8 @@ pub(crate) struct Check<'a> {
     pub(super) allowed: Vec<&'a Allowed>,
     /// The names of the networks that the request declares, by the ids that its services use.
     pub(super) declared_networks: BTreeMap<NetworkId, String>,
+    /// How many of them do not exist yet.
+    pub(super) new_networks: usize,
     /// The leader drops the backups that a preview declares.
     pub(super) is_preview: bool,
     /// The place in the files and the object, with which each refusal begins.
@@ -68,6 +70,7 @@ impl<'a> Check<'a> {
             occasion,
             allowed: state.allowed_to(stack).collect(),
             declared_networks: BTreeMap::new(),
+            new_networks: 0,
             is_preview: state.stack_by_name(stack).is_some_and(|found| found.expiry.is_some()),
             place: String::new(),
             subject: String::new(),

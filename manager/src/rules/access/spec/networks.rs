@@ -3,6 +3,7 @@
 use super::check::Check;
 use ipnet::IpNet;
 use shoal_model::access::allowance::Allowed;
+use shoal_model::cluster::DEFAULT_ADDRESS_POOL;
 use shoal_model::network::{IpamConfig, LocalAttachment, NetworkAttachment};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::StackNetwork;
@@ -12,6 +13,10 @@ const FIELD: &str = "Networks";
 
 /// The options that an overlay acts on.
 const OPTIONS: [&str; 3] = ["com.docker.network.driver.mtu", "encrypted", "mtu"];
+
+/// The most overlays that a deployer can fill the default pool with. Each gets the lowest free subnet, so without a
+/// bound it could reach any subnet of the pool.
+pub(super) const DEFAULT_POOL_NETWORKS_MAX: usize = 250;
 
 impl Check<'_> {
     /// Checks a network that is created. The services that are checked after it may use its `id`.
@@ -148,22 +153,42 @@ impl Check<'_> {
         self.admins_only(*ingress, "Ingress", "create the network of published ports");
         let is_new = local.is_some() && has.is_none_or(|has| has.local != *local);
         self.admins_only(is_new, "Driver", "create a network of the nodes: use `overlay`");
-        let is_new = has.is_none_or(|has| has.ipam != *ipam);
-        let is_odd = is_new && !ipam.iter().all(|config| self.is_from_pools(config));
-        let what = "choose a subnet outside of the cluster's pools, or a larger one than usual: leave it out";
-        self.admins_only(is_odd, "IPAM.Config", what);
+        self.addresses(name, ipam);
         self.network_options(options, has.map(|has| &has.options));
     }
 
-    /// Whether the cluster could have chosen this subnet itself. Any other may hide addresses that the nodes need.
-    fn is_from_pools(&self, config: &IpamConfig) -> bool {
-        // The allocator keeps the gateway and the range within the subnet.
-        let IpamConfig { subnet, gateway: _, ip_range: _ } = config;
-        let (IpNet::V4(subnet), Some(cluster)) = (subnet, self.state.cluster()) else {
-            return false;
+    /// A subnet hides the machines that have its addresses from the whole cluster, and its tasks pass for them. That
+    /// holds within the pools too, so a deployer can only repeat what the network has.
+    fn addresses(&mut self, name: &str, ipam: &[IpamConfig]) {
+        let stored = self.state.network_by_name(name).filter(|_| self.may_use_network(name));
+        let is_kept = |config: &IpamConfig| {
+            let IpamConfig { subnet, gateway, ip_range } = config;
+            let is_bare = gateway.is_none() && ip_range.is_none();
+            stored.is_some_and(|stored| {
+                stored.spec.ipam.contains(config)
+                    || (is_bare && *subnet == IpNet::V4(stored.subnets.ipv4))
+            })
         };
-        subnet.prefix_len() >= cluster.spec.subnet_prefix_len
-            && cluster.spec.address_pools.iter().any(|pool| pool.contains(subnet))
+        let what = "choose a subnet, a gateway or a range: leave them out";
+        self.admins_only(!ipam.iter().all(is_kept), "IPAM.Config", what);
+        if stored.is_none() {
+            self.count_new_network();
+        }
+    }
+
+    /// Pools that an admin has chosen are meant for the cluster. The default one also covers offices and VPNs.
+    fn count_new_network(&mut self) {
+        self.new_networks += 1;
+        let state = self.state;
+        let is_default = state
+            .cluster()
+            .is_none_or(|cluster| cluster.spec.address_pools.contains(&DEFAULT_ADDRESS_POOL));
+        let overlays = state.networks().filter(|network| network.spec.local.is_none()).count();
+        let is_full = is_default && overlays + self.new_networks > DEFAULT_POOL_NETWORKS_MAX;
+        let what = format_args!(
+            "create more than {DEFAULT_POOL_NETWORKS_MAX} networks in a cluster with the default address pool: remove one"
+        );
+        self.admins_only(is_full, "IPAM", what);
     }
 
     fn network_options(&mut self, options: &Labels, has: Option<&Labels>) {

@@ -4,6 +4,7 @@ use super::fixture::{
     Fixture, SHOP_NETWORK, bind, has, labels, mount, mounting, network_spec, volume, volume_with,
     words,
 };
+use crate::rules::access::spec::networks::DEFAULT_POOL_NETWORKS_MAX;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::mount::{ImageMount, Submounts};
 use shoal_model::network::{ENDPOINT_SYSCTLS, IpamConfig, LocalDefinition, LocalDriver};
@@ -184,8 +185,7 @@ fn a_network_is_an_overlay_from_the_pools() {
         vec![IpamConfig { subnet: subnet.parse().unwrap(), gateway: None, ip_range: None }]
     };
     assert_eq!(ask(&|spec| spec.internal = true), "");
-    assert_eq!(ask(&|spec| spec.ipam = ipam("10.9.0.0/24")), "");
-    for subnet in ["10.128.0.0/9", "8.8.8.0/24", "192.168.1.0/24", "2001:db8::/64"] {
+    for subnet in ["10.9.0.0/24", "10.128.0.0/9", "8.8.8.0/24", "192.168.1.0/24", "2001:db8::/64"] {
         has(&ask(&|spec| spec.ipam = ipam(subnet)), "`IPAM.Config`");
     }
     for driver in [LocalDriver::Bridge, LocalDriver::Macvlan, LocalDriver::Ipvlan] {
@@ -211,4 +211,33 @@ fn every_image_is_checked() {
     fixture.refuses("`Image`", |spec| spec.task.container.image = image.to_owned());
     let mounted = ImageMount { image: image.to_owned(), ..ImageMount::default() };
     fixture.refuses("`Mounts`", |spec| spec.task.container.image_mounts = vec![mounted]);
+}
+
+#[test]
+fn a_subnet_that_an_admin_has_chosen_can_only_be_repeated() {
+    let mut fixture = Fixture::new();
+    let office = |subnet: &str| NetworkSpec {
+        ipam: vec![IpamConfig { subnet: subnet.parse().unwrap(), gateway: None, ip_range: None }],
+        ..network_spec("shop", "office")
+    };
+    let id = NetworkId::from_bits(9);
+    fixture.add_network(id, &office("10.60.0.0/24"));
+    assert_eq!(fixture.ask(|check| check.network(id, &office("10.60.0.0/24"))), "");
+    has(&fixture.ask(|check| check.network(id, &office("10.61.0.0/24"))), "`IPAM.Config`");
+}
+
+#[test]
+fn many_networks_do_not_lead_to_a_subnet_of_choice() {
+    let mut fixture = Fixture::new();
+    let id = |number: usize| NetworkId::from_bits(1_000 + u128::try_from(number).unwrap());
+    let spec = |number: usize| network_spec("shop", &number.to_string());
+    let ask = |fixture: &Fixture, count: usize| {
+        fixture.ask(|check| (0..count).for_each(|number| check.network(id(number), &spec(number))))
+    };
+    let room = DEFAULT_POOL_NETWORKS_MAX - fixture.state.networks().count();
+    assert_eq!(ask(&fixture, room), "");
+    has(&ask(&fixture, room + 1), "default address pool");
+    (0..room).for_each(|number| fixture.add_network(id(number), &spec(number)));
+    assert_eq!(ask(&fixture, room), "");
+    has(&ask(&fixture, room + 1), "default address pool");
 }
