@@ -20,6 +20,8 @@ pub(super) struct Neighbours<'a> {
     mounted_starts: BTreeSet<String>,
     /// The names in lower case that those services answer to, which the caller can't deploy.
     pub(super) names_in: BTreeMap<NetworkId, BTreeSet<String>>,
+    /// The full names of those services, in lower case.
+    pub(super) services: BTreeSet<String>,
 }
 
 impl<'a> Neighbours<'a> {
@@ -88,6 +90,7 @@ impl<'a> Neighbours<'a> {
     }
 
     fn add_names(&mut self, service: &Service) {
+        self.services.insert(service.spec.name.to_ascii_lowercase());
         let task = &service.spec.task;
         let overlays = task.networks.iter().map(|network| (network.network_id, &network.aliases));
         let local =
@@ -102,7 +105,7 @@ impl<'a> Neighbours<'a> {
     }
 }
 
-/// The name of a volume with the one placeholder filled in that has the same value for all tasks of a service.
-pub(super) fn with_service_name(volume: &str, service: &str) -> String {
-    volume.replace("{{.Service.Name}}", service).replace("{{ .Service.Name }}", service)
+/// A name with the one placeholder filled in that has the same value for all tasks of a service.
+pub(super) fn with_service_name(name: &str, service: &str) -> String {
+    name.replace("{{.Service.Name}}", service).replace("{{ .Service.Name }}", service)
 }

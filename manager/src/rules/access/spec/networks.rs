@@ -1,13 +1,14 @@
 //! Networks, and the names that a service answers to in them.
 
 use super::check::Check;
+use super::neighbours::with_service_name;
 use ipnet::IpNet;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::cluster::DEFAULT_ADDRESS_POOL;
 use shoal_model::network::{IpamConfig, LocalAttachment, NetworkAttachment};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::StackNetwork;
-use shoal_model::{Labels, NetworkId, NetworkSpec, ServiceSpec, TaskSpec};
+use shoal_model::{Labels, Network, NetworkId, NetworkSpec, ServiceSpec, TaskSpec};
 
 const FIELD: &str = "Networks";
 
@@ -71,59 +72,70 @@ impl Check<'_> {
         self.admins_only(has_options, FIELD, "set options of a task's interface");
     }
 
-    /// Where the services of others listen, a name must not draw the traffic that is meant for them, or for the internet.
+    /// A name must not draw the traffic that is meant for another stack, or for the internet. An admin can let others
+    /// into any network later, so that holds in the stack's own networks too.
     pub(super) fn names_in_networks(&mut self, spec: &ServiceSpec) {
         if self.caller().is_none() {
             return;
         }
+        let state = self.state;
         let stored = self.own_service(&spec.name).map(|service| &service.spec.task);
         let hostname = &spec.task.container.hostname;
         for (id, aliases) in attachments(&spec.task) {
             let declared = self.declared_networks.get(&id);
-            let found = declared.and_then(|name| self.state.network_by_name(name));
-            let Some(network) = found.or(self.state.network(id)) else {
-                continue;
-            };
-            let is_shared = !self.is_own(network.stack())
-                || self.neighbours().names_in.contains_key(&network.id);
-            if !is_shared || !self.may_use_network(&network.spec.name) {
-                continue;
-            }
-            let held =
-                stored.and_then(|task| attachments(task).find(|(other, _)| *other == network.id));
+            let network =
+                declared.and_then(|name| state.network_by_name(name)).or(state.network(id));
+            let shared = network.map(|network| &**network).filter(|network| {
+                let has_others = !self.is_own(network.stack())
+                    || self.neighbours().names_in.contains_key(&network.id);
+                has_others && self.may_use_network(&network.spec.name)
+            });
+            let held = stored.zip(network).and_then(|(task, network)| {
+                attachments(task).find(|(other, _)| *other == network.id)
+            });
             let is_new = |name: &&String| {
                 held.is_none_or(|(_, had)| **name != spec.name && !had.contains(name))
             };
             for name in aliases.iter().chain([&spec.name]).filter(is_new) {
-                self.shared_name(network.id, &network.spec.name, name, &spec.name);
+                self.name_in_network("Networks.Aliases", shared, name, &spec.name);
             }
             let had_hostname =
                 held.and(stored).is_some_and(|task| task.container.hostname == *hostname);
-            if hostname.contains(['.', '{']) && !had_hostname {
-                let name = &network.spec.name;
-                let problem = format_args!(
-                    "network `{name}` is shared: use a host name without a dot or a placeholder"
-                );
-                self.refuse("Hostname", problem);
+            if !hostname.is_empty() && !had_hostname {
+                let name = with_service_name(hostname, &spec.name).replace("{{.Task.Slot}}", "1");
+                self.name_in_network("Hostname", shared, &name, &spec.name);
             }
         }
     }
 
-    fn shared_name(&mut self, id: NetworkId, network: &str, name: &str, service: &str) {
+    /// `shared` is the network, if other stacks are in it now.
+    fn name_in_network(
+        &mut self,
+        field: &str,
+        shared: Option<&Network>,
+        name: &str,
+        service: &str,
+    ) {
         let stack = self.stack;
         let short = service.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_'));
         let is_own = name == service || Some(name) == short || self.is_own_name(name);
-        let taken = self.neighbours().names_in.get(&id);
-        let problem = if taken.is_some_and(|taken| taken.contains(&name.to_ascii_lowercase())) {
-            format!("another stack answers to `{name}` in network `{network}`: choose another name")
-        } else if !is_own || name.contains('.') {
+        let lower = name.to_ascii_lowercase();
+        let neighbours = self.neighbours();
+        let taken = shared.and_then(|network| neighbours.names_in.get(&network.id));
+        let is_taken = taken.is_some_and(|taken| taken.contains(&lower))
+            || (name.contains('_') && neighbours.services.contains(&lower));
+        let problem = if name.contains(['.', '{']) {
+            format!("`{name}` could stand for a host elsewhere: use no dot and no placeholder")
+        } else if !is_own && (shared.is_some() || name.contains('_')) {
             format!(
-                "network `{network}` is shared, so the alias `{name}` must begin with `{stack}_`, and have no dot"
+                "`{name}` could stand for another stack's service: it must begin with `{stack}_`"
             )
+        } else if is_taken {
+            format!("another stack answers to `{name}`: choose another name")
         } else {
             return;
         };
-        self.refuse("Networks.Aliases", problem);
+        self.refuse(field, problem);
     }
 
     /// A deployment finds a network by the first declaration of its id.

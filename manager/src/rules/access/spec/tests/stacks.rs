@@ -207,10 +207,26 @@ fn no_name_on_a_shared_network_draws_the_traffic_of_others() {
     fixture.passes(shared("shop_web", "shop_www", ""));
     fixture.refuses("answers to `DB`", shared("shop_DB", "DB", ""));
     fixture.refuses("answers to `bank_db`", shared("shop_bank_db", "bank_db", ""));
-    fixture.refuses("must begin with", shared("shop_web", "api.example.org", ""));
+    fixture.refuses("no dot", shared("shop_web", "api.example.org", ""));
+    fixture.refuses("must begin with", shared("shop_web", "www", ""));
     fixture.refuses("`Hostname`", shared("shop_web", "web", "api.example.org"));
-    // Nobody else asks in the stack's own network.
-    fixture.passes(|spec| spec.task.networks[0].aliases.push("api.example.org".to_owned()));
+    fixture.refuses("`Hostname`", shared("shop_web", "web", "bank_later"));
+    fixture.refuses("`Hostname`", shared("shop_web", "web", "db"));
+}
+
+#[test]
+fn no_name_lies_in_wait_in_a_network_that_is_not_shared_yet() {
+    let fixture = Fixture::new();
+    for name in ["api.example.org", "bank_db", "BANK_later", "{{.Service.Labels.v}}"] {
+        fixture.refuses("Aliases`", |spec| spec.task.networks[0].aliases.push(name.to_owned()));
+        fixture.refuses("`Hostname`", |spec| spec.task.container.hostname = name.to_owned());
+    }
+    fixture.refuses("answers to `bank_db`", |spec| {
+        spec.name = "shop_bank_db".to_owned();
+        spec.task.networks[0].aliases = vec!["bank_db".to_owned()];
+    });
+    fixture.passes(|spec| spec.task.networks[0].aliases.push("db".to_owned()));
+    fixture.passes(|spec| spec.task.container.hostname = "web-{{.Task.Slot}}".to_owned());
 }
 
 #[test]
