@@ -92,16 +92,14 @@ impl Check<'_> {
     /// The proxy reaches the service from outside of its networks, and shows its refusals to the client.
     fn forward_auth(&mut self, auth: &ForwardAuth) {
         let ForwardAuth { service, port: _, path: _, copy_headers: _ } = auth;
-        // The proxies look for the name within the stack first, and then in the whole cluster.
+        // The proxies look for the name within the stack first, and then in the whole cluster. So a short name can
+        // lead to a service of no stack at any later time.
         let stack = self.stack;
         let is_ours = |name: &str| {
             self.state.service_by_name(name).is_none_or(|found| self.is_own(found.stack()))
         };
-        let stays_inside = if is_named_after(service, stack) {
-            self.own_service(service).is_some() || self.is_own_name(service)
-        } else {
-            !service.contains('_')
-        };
+        let stays_inside = is_named_after(service, stack)
+            && (self.own_service(service).is_some() || self.is_own_name(service));
         if !stays_inside || !is_ours(service) || !is_ours(&format!("{stack}_{service}")) {
             let problem = format!(
                 "`forward-auth` may lead out of the stack by `{service}`: write the full name of one of its services"

@@ -80,7 +80,7 @@ fn a_route_uses_nothing_of_another_stack() {
         let auth = ForwardAuth { service, port: 80, path, copy_headers: Vec::new() };
         guarded(move |route| route.options.forward_auth = Some(auth))
     };
-    fixture.passes(asking("auth"));
+    fixture.refuses("write the full name", asking("auth"));
     fixture.passes(asking("shop_auth"));
     // The proxy would fall back to the bank's service once this one is removed.
     fixture.add_service(&web(|spec| spec.name = "shop_bank_db".to_owned()));
