@@ -19,6 +19,7 @@ use shoal_engine::{
 use shoal_image::{Progress, RegistryAuth, machine_platform};
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::reach::TASK_ID_LABEL;
 use shoal_model::reference::Reference;
@@ -609,6 +610,7 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
 
 fn labels(task: &Task) -> shoal_model::Labels {
     let mut labels = task.spec.container.labels.clone();
+    labels.extend(task.stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
     let node_id = task.node_id.map(|id| id.to_string()).unwrap_or_default();
     for (key, value) in [
         ("com.docker.swarm.task", String::new()),

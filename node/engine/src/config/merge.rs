@@ -3,9 +3,13 @@
 use crate::config::{ContainerConfig, ContainerPort};
 use crate::error::{EngineError, Result};
 use shoal_image::Image;
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::spec::Healthcheck;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+
+/// The beginnings of the labels that a task of a stack does not take from its image.
+const RESERVED_LABELS: [&str; 3] = ["com.docker.", "shoal.", "traefik."];
 
 /// The program and its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,9 +26,7 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
         fill(&mut config.stop_signal, from.stop_signal().as_deref());
         config.exposed_ports.extend(exposed_ports(image)?);
         merge_env(&mut config.env, from.env().as_deref().unwrap_or_default());
-        for (key, value) in from.labels().iter().flatten() {
-            config.labels.entry(key.clone()).or_insert_with(|| value.clone());
-        }
+        merge_labels(config, from.labels().iter().flatten());
         if config.entrypoint.as_ref().is_none_or(Vec::is_empty) {
             if config.cmd.as_ref().is_none_or(Vec::is_empty) {
                 config.cmd = from.cmd().clone();
@@ -61,6 +63,20 @@ pub(crate) fn command(config: &ContainerConfig) -> Result<Command> {
     match words.next() {
         Some(path) => Ok(Command { path, args: words.collect() }),
         None => Err(EngineError::invalid("command", "no command specified")),
+    }
+}
+
+/// Whoever chooses the image of a stack's task may not be allowed the labels that Shoal, Docker's tools or Traefik act on.
+fn merge_labels<'a>(
+    config: &mut ContainerConfig,
+    from: impl Iterator<Item = (&'a String, &'a String)>,
+) {
+    let is_of_stack = config.owner.task().is_some() && config.labels.contains_key(STACK_LABEL);
+    for (key, value) in from {
+        let lower = key.to_ascii_lowercase();
+        if !is_of_stack || !RESERVED_LABELS.iter().any(|start| lower.starts_with(start)) {
+            config.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
     }
 }
 
@@ -128,6 +144,20 @@ mod tests {
         let mut own = strings(&["A=1", "B"]);
         merge_env(&mut own, &strings(&["A=9", "B=2", "C=3"]));
         assert_eq!(own, ["A=1", "B", "C=3"]);
+    }
+
+    #[test]
+    fn a_task_of_a_stack_takes_no_reserved_label_from_its_image() {
+        let keys = strings(&["Traefik.enable", "com.docker.compose.project", "version"]);
+        let merged = |owner| {
+            let labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
+            let mut config = ContainerConfig { labels, owner, ..ContainerConfig::default() };
+            merge_labels(&mut config, keys.iter().zip(&keys));
+            config.labels.into_keys().collect::<Vec<_>>()
+        };
+        let task = crate::Owner::Task(shoal_model::TaskId::from_bits(1));
+        assert_eq!(merged(task), [STACK_LABEL, "version"]);
+        assert_eq!(merged(crate::Owner::User).len(), 4);
     }
 
     #[test]
