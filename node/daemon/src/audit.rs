@@ -11,12 +11,14 @@ use shoal_engine::{SyslogMessage, SyslogServer};
 use shoal_history::audit::{AuditLog, Delivery, Query, Record};
 use shoal_manager::store::State;
 use shoal_manager::{SendError, post_signed};
+use shoal_model::access::CredentialDigest;
 use shoal_model::alert::Trouble;
 use shoal_model::audit::{AuditReceiver, AuditSettings, AuditTrouble, Destination};
 use shoal_model::control::request::ReportAudit;
 use shoal_model::error::chain;
 use shoal_model::id::ReceiverId;
 use shoal_model::rpc::RpcError;
+use shoal_model::secret::SecretKind;
 use shoal_model::{Network, NetworkId, NodeRole, Secret, SecretId, Timestamp, level};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_wire::v1::audit::AuditOutcome;
@@ -76,6 +78,27 @@ impl AuditOps for Audit {
 
     fn network(&self, id: NetworkId) -> Option<Arc<Network>> {
         self.view()?.network(id).cloned()
+    }
+
+    fn owner(&self, digest: &CredentialDigest) -> Option<String> {
+        let state = self.view()?;
+        let identity_id = state.credential_by_digest(digest)?.identity_id;
+        state.identity(identity_id).map(|identity| identity.name.clone())
+    }
+
+    fn stack_of(&self, name: &str) -> Option<Option<String>> {
+        let state = self.view()?;
+        let service = name.split_once('.').map_or(name, |(service, _)| service);
+        let stacks = [
+            state.service_by_name(service).map(|service| service.stack()),
+            state.network_by_name(name).map(|network| network.stack()),
+            state.volumes().find(|volume| volume.name == name).map(|volume| volume.stack()),
+            state.secret_by_name(SecretKind::Secret, name).map(|secret| secret.stack()),
+            state.secret_by_name(SecretKind::Config, name).map(|config| config.stack()),
+            state.stack_by_name(name).map(|_| Some(name)),
+        ];
+        let first = stacks.into_iter().flatten().next()?;
+        Some(first.map(str::to_owned))
     }
 }
 

@@ -80,7 +80,8 @@ pub(super) fn check_references(
 }
 
 impl State {
-    pub(crate) fn secret_by_name(&self, kind: SecretKind, name: &str) -> Option<&Secret> {
+    /// The secret or config with this name.
+    pub fn secret_by_name(&self, kind: SecretKind, name: &str) -> Option<&Secret> {
         self.tables.secrets.by_name(Name::among(kind, name)).map(|secret| &**secret)
     }
 

@@ -59,7 +59,8 @@ impl Rules for StackPart {
 }
 
 impl State {
-    pub(crate) fn stack_by_name(&self, name: &str) -> Option<&Stack> {
+    /// The stack with this name.
+    pub fn stack_by_name(&self, name: &str) -> Option<&Stack> {
         self.tables.stacks.by_name(Name::in_cluster(name)).map(|stack| &**stack)
     }
 

@@ -21,6 +21,7 @@ use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use shoal_history::audit::Record;
 use shoal_model::RecordedStack;
+use shoal_model::access::CredentialDigest;
 use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
 use shoal_wire::v1::{ErrorCode, word};
 use std::net::SocketAddr;
@@ -78,7 +79,12 @@ pub(crate) async fn recorded(
     }
     let stopping = api.stopping.clone();
     let response = answer(Request::from_parts(head, body), api).await;
-    let (outcome, reason) = outcome_of(&response);
+    let is_missing = response.status() == StatusCode::NOT_FOUND;
+    let (outcome, reason) = if is_missing && trail.names_hidden_object() {
+        (AuditOutcome::Refused, Some("hidden object".to_owned()))
+    } else {
+        outcome_of(&response)
+    };
     let is_login = action.when == When::Login;
     let is_session = matches!(action.kind, AuditKind::Terminal | AuditKind::Tunnel);
     let is_streamed = response.body().size_hint().exact().is_none() && !is_session;
@@ -112,9 +118,19 @@ pub(crate) fn refused(api: &Api, words: &'static str) {
     trail_of(api, &api.caller, AuditKind::Write, words).end(AuditOutcome::Refused, Some(reason));
 }
 
-/// Records that somebody was turned away at the port for people, before any route.
-pub(crate) fn stranger_refused(api: &Api, address: Option<SocketAddr>, reason: &'static str) {
-    let trail = trail_of(api, &Caller::stranger(address), AuditKind::Login, "authenticate");
+/// Records that somebody was turned away at the port for people, before any route. `shown` is what it has tried.
+pub(crate) fn stranger_refused(api: &Api, address: SocketAddr, shown: Option<&CredentialDigest>, reason: &'static str) {
+    if !is_recording(api, When::Recording) {
+        return;
+    }
+    let record = Record {
+        kind: AuditKind::Login,
+        action: "authenticate".to_owned(),
+        user: shown.and_then(|digest| api.audit.ops.as_ref()?.owner(digest)),
+        credential: shown.map(|digest| digest.id().to_string()),
+        ..Record::default()
+    };
+    let trail = api.audit.for_request(&Caller::stranger(Some(address)), Noun::Other, record);
     trail.end(AuditOutcome::Refused, Some(reason.to_owned()));
 }
 

@@ -68,7 +68,7 @@ async fn finish_in_browser(
     let returned =
         BrowserReturn { state: &body.state, code: &body.code, issuer: body.issuer.as_deref() };
     let token = issuer.finish_in_browser(&flow, redirect(&api).await?, returned).await;
-    open_session(&api, token.map_err(|err| failure(&issuer, &err))?, None).await
+    open_session(&api, &issuer, token.map_err(|err| failure(&issuer, &err))?, None).await
 }
 
 async fn begin_on_device(
@@ -96,7 +96,7 @@ async fn poll_device(api: Api, call: V1<(), wire::DevicePoll>) -> ApiResult<wire
             wire::DeviceProgress { session: None, slow_down_seconds: slow_down.as_secs() }
         }
         DeviceAnswer::Confirmed(token) => {
-            let session = open_session(&api, token, user).await?;
+            let session = open_session(&api, &issuer, token, user).await?;
             wire::DeviceProgress { session: Some(session), slow_down_seconds: 0 }
         }
     })
@@ -116,7 +116,7 @@ async fn log_in_job(api: Api, call: V1<(), wire::JobToken>) -> ApiResult<wire::P
     })?;
     let audience = audience(&open_port(&api).await?);
     let token = issuer.verify_job(&token, &audience).await.map_err(|err| failure(&issuer, &err))?;
-    open_session(&api, token, user).await
+    open_session(&api, &issuer, token, user).await
 }
 
 /// The provider that a person has chosen, and the secret of a new login there.
@@ -150,12 +150,14 @@ async fn resume(api: &Api, text: &str) -> ApiResult<(Arc<Issuer>, Flow)> {
 
 async fn open_session(
     api: &Api,
+    issuer: &Issuer,
     verified: VerifiedToken,
     user: Option<String>,
 ) -> ApiResult<wire::ProviderSession> {
     let (token, session) = new_token(api).await?;
     let subject = verified.claims.single(SUBJECT).unwrap_or_default().to_owned();
     api.audit.subject(&subject);
+    api.audit.object(issuer.name(), None);
     let request = LogInByProvider { token: Box::new(verified), user, session };
     let login = ask_for_stranger(api, request).await?;
     api.audit.logged_in(&login.name, session.id(), Some(&subject));

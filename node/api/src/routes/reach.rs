@@ -2,6 +2,7 @@
 //! It also joins a client to the builder of another node.
 
 use super::image_rights::{build_scope, build_stack};
+use crate::audit_trail::Trail;
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::edge::table::Route;
@@ -22,7 +23,7 @@ use shoal_model::{ContainerId, Node, NodeId, Task, TaskId, TaskState, level};
 use shoal_queries::questions::ReachTask;
 use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
-use shoal_wire::v1::audit::AuditKind;
+use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
 use shoal_wire::v1::build_plan::BUILDER_TUNNEL;
 use shoal_wire::v1::image::BuildQuery;
 use shoal_wire::v1::service::{CHOOSE_TASK, ChosenTask, TUNNEL, TunnelQuery};
@@ -31,6 +32,7 @@ use std::num::NonZeroU16;
 use std::pin::pin;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
+use tokio_util::io::InspectReader;
 
 const PASS_BYTES: usize = 64 << 10;
 
@@ -78,7 +80,7 @@ async fn tunnel(
         let place = format!("`{}` on node `{}`", task.name(), node.display_name());
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
     })?;
-    Ok(switch(&api, upgrade, halves))
+    Ok(switch(&api, upgrade, halves, port.is_none().then(|| api.audit.clone())))
 }
 
 /// Refuses a node that would give everybody in a tunnel the rights of an admin.
@@ -145,7 +147,7 @@ async fn builder_tunnel(
     let halves = open(&api, node.id, ReachTask(request)).await.map_err(|err| {
         ApiError::unavailable(format!("cannot reach the builder of node `{name}`: {err}"))
     })?;
-    Ok(switch(&api, upgrade, halves))
+    Ok(switch(&api, upgrade, halves, None))
 }
 
 fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
@@ -155,8 +157,9 @@ fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
     Ok(hyper::upgrade::on(request))
 }
 
-fn switch(api: &Api, upgrade: OnUpgrade, halves: (ReadHalf, WriteHalf)) -> Response {
-    shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves)));
+/// `trail` is given for a tunnel to a task's API, in which the node may refuse the request.
+fn switch(api: &Api, upgrade: OnUpgrade, halves: (ReadHalf, WriteHalf), trail: Option<Trail>) -> Response {
+    shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves, trail)));
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
     (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }
@@ -170,7 +173,14 @@ async fn open(
     call.into_bytes().await
 }
 
-async fn join(upgrade: OnUpgrade, (mut from_node, mut to_node): (ReadHalf, WriteHalf)) {
+async fn join(upgrade: OnUpgrade, (from_node, mut to_node): (ReadHalf, WriteHalf), mut trail: Option<Trail>) {
+    let mut start = Vec::new();
+    let mut from_node = InspectReader::new(from_node, move |bytes: &[u8]| {
+        let Some(is_refusal) = trail.as_ref().and_then(|_| begins_with_refusal(&mut start, bytes)) else { return };
+        if let Some(trail) = trail.take().filter(|_| is_refusal) {
+            trail.end(AuditOutcome::Refused, Some("by the node".to_owned()));
+        }
+    });
     let Ok(client) = upgrade.await else { return };
     let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
     let up = pin!(async {
@@ -183,6 +193,17 @@ async fn join(upgrade: OnUpgrade, (mut from_node, mut to_node): (ReadHalf, Write
         Either::Left(((), down)) => drop(timeout(LINGER_MAX, down).await),
         Either::Right(((), up)) => drop(timeout(LINGER_MAX, up).await),
     }
+}
+
+/// Whether the node's first answer in a tunnel has the status 403. `None` until `start` has enough of it.
+fn begins_with_refusal(start: &mut Vec<u8>, bytes: &[u8]) -> Option<bool> {
+    const LENGTH_BYTES: usize = 4;
+    const REFUSAL: &[u8] = b"HTTP/1.1 403";
+    // Before the first frame of data there are only those that confirm the client's frames, and all their bits are set.
+    let is_before = start.is_empty();
+    let data = bytes.iter().skip_while(|byte| is_before && **byte == u8::MAX);
+    start.extend(data.take(LENGTH_BYTES + REFUSAL.len()));
+    start.get(LENGTH_BYTES..LENGTH_BYTES + REFUSAL.len()).map(|status| status == REFUSAL)
 }
 
 /// Copies one direction of a tunnel. Errors are dropped, because both ends notice a failure by themselves.

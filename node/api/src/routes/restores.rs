@@ -49,7 +49,9 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Restores> {
     let body = call.body;
-    api.audit.object(body.new_name.as_deref().or(body.volume.as_deref()).unwrap_or_default(), None);
+    let names: Vec<_> = body.volume.iter().chain(&body.new_name).map(String::as_str).collect();
+    let object = names.join(" as ");
+    api.audit.object(&object, None);
     let source = match (&body.volume, body.all) {
         (Some(text), false) => Some(find_if_known(&api, text).await?),
         (None, true) if body.snapshot.is_none() && body.new_name.is_none() && !body.only => None,
@@ -58,6 +60,7 @@ async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Re
         }
         _ => return Err(ApiError::field("Volume", "give either a volume or `All`")),
     };
+    api.audit.object(&object, source.as_ref().and_then(|(_, volume)| volume.as_ref()?.stack()));
     let goal = match (source.as_ref().map(|(named, _)| named.clone()), &body.new_name) {
         (None, _) => Goal::All,
         (Some(source), Some(text)) => {
@@ -291,6 +294,7 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
         return Err(ApiError::field("path", "expected a path inside the volume, without `..`"));
     }
     let source = find_if_known(&api, &volume).await?;
+    api.audit.object(&volume, source.1.as_ref().and_then(|volume| volume.stack()));
     let body = wire::NewRestore {
         from,
         secret,

@@ -3,23 +3,24 @@
 //! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and a stranger's address. What
 //! overflows it stays out of the journal that the source shares with others, which gets a summary now and then.
 
-use super::record::Record;
+use super::record::{NO_CREDENTIAL, Record};
 use shoal_model::Timestamp;
-use shoal_wire::v1::audit::{AuditJournal, AuditKind, AuditVia};
+use shoal_wire::v1::audit::{AuditJournal, AuditKind, AuditOutcome, AuditVia};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 /// A larger record counts as several.
 const RECORD_BYTES: usize = 512;
-/// The strangers' addresses that have a bucket of their own. All others share one.
+/// The strangers' addresses that have a bucket of their own. All others share one for each reason, of which there are few.
 const STRANGERS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Actions(Option<String>, Option<AuditVia>, AuditKind),
     Refusals(Option<String>, Option<AuditVia>),
-    Stranger(Option<IpAddr>),
+    /// An address, and why it was turned away.
+    Stranger(Option<IpAddr>, Option<String>),
 }
 
 impl Source {
@@ -28,7 +29,7 @@ impl Source {
         match self {
             Self::Actions(..) => (2_000, Duration::from_mins(1)),
             Self::Refusals(..) => (200, Duration::from_mins(5)),
-            Self::Stranger(_) => (20, Duration::from_mins(10)),
+            Self::Stranger(..) => (20, Duration::from_mins(10)),
         }
     }
 }
@@ -36,7 +37,7 @@ impl Source {
 #[derive(Default)]
 struct Bucket {
     empty_at: Timestamp,
-    /// The last record that has overflowed, with the count since the last summary.
+    /// What has overflowed since the last summary.
     summary: Option<Record>,
 }
 
@@ -52,10 +53,11 @@ impl Budget {
     pub(super) fn admits(&mut self, record: &Record, bytes: usize, now: Timestamp) -> bool {
         let (buckets, source) = match record.journal() {
             AuditJournal::Strangers => {
-                let own = Source::Stranger(record.address.map(network));
-                let has_room = self.strangers.len() < STRANGERS_MAX;
+                let own = Source::Stranger(record.address.map(network), record.reason.clone());
+                // Scanners come from many addresses, and must not take the buckets of those who try to get in.
+                let has_room = self.strangers.len() < STRANGERS_MAX && record.reason.as_deref() != Some(NO_CREDENTIAL);
                 let is_own = has_room || self.strangers.contains_key(&own);
-                (&mut self.strangers, if is_own { own } else { Source::Stranger(None) })
+                (&mut self.strangers, if is_own { own } else { Source::Stranger(None, record.reason.clone()) })
             }
             AuditJournal::Refusals => {
                 (&mut self.users, Source::Refusals(record.user.clone(), record.via))
@@ -72,9 +74,7 @@ impl Budget {
         if is_admitted {
             bucket.empty_at = empty_at;
         } else {
-            let before = bucket.summary.as_ref().and_then(|summary| summary.count);
-            bucket.summary =
-                Some(Record { count: Some(before.unwrap_or(0) + 1), ..record.clone() });
+            bucket.summary = Some(summary(bucket.summary.take(), record));
         }
         is_admitted
     }
@@ -95,6 +95,30 @@ impl Budget {
     }
 }
 
+/// Adds `record` to a summary, which keeps only what is true of all its records.
+fn summary(before: Option<Record>, record: &Record) -> Record {
+    let Some(mut summary) = before else { return Record { count: Some(1), ..record.clone() } };
+    summary.count = summary.count.map(|count| count + 1);
+    summary.address.take_if(|address| Some(*address) != record.address);
+    for (own, other) in [
+        (&mut summary.subject, &record.subject),
+        (&mut summary.credential, &record.credential),
+        (&mut summary.role, &record.role),
+        (&mut summary.object, &record.object),
+        (&mut summary.stack, &record.stack),
+        (&mut summary.reason, &record.reason),
+    ] {
+        own.take_if(|own| Some(own.as_str()) != other.as_deref());
+    }
+    if summary.action != record.action {
+        "various actions".clone_into(&mut summary.action);
+    }
+    if summary.outcome != record.outcome {
+        summary.outcome = AuditOutcome::Unknown;
+    }
+    summary
+}
+
 /// One machine often has a whole /64 of IPv6.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
@@ -106,7 +130,6 @@ fn network(address: IpAddr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_wire::v1::audit::AuditOutcome;
 
     fn of(user: &str, kind: AuditKind, outcome: AuditOutcome) -> Record {
         Record { user: Some(user.to_owned()), kind, outcome, ..Record::default() }
@@ -129,6 +152,22 @@ mod tests {
         let counts: Vec<_> = budget.summaries(end).iter().map(|summary| summary.count).collect();
         assert_eq!(counts, [Some(86_400 - admitted as u64)]);
         assert_eq!(budget.summaries(end), []);
+    }
+
+    #[test]
+    fn scanners_hide_no_attempt_and_their_summary_blames_no_address() {
+        let (budget, now) = (&mut Budget::default(), Timestamp(0));
+        let from = |number: u32, reason: &str| Record {
+            address: Some(IpAddr::V4(number.into())),
+            reason: Some(reason.to_owned()),
+            outcome: AuditOutcome::Refused,
+            ..Record::default()
+        };
+        let scanners = (0..200).filter(|number| budget.admits(&from(*number, NO_CREDENTIAL), 400, now));
+        assert_eq!(scanners.count(), 20);
+        assert!(budget.admits(&from(7, "unknown credential"), 400, now));
+        let expected = Record { address: None, count: Some(180), ..from(0, NO_CREDENTIAL) };
+        assert_eq!(budget.summaries(now), [expected]);
     }
 
     #[test]

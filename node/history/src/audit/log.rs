@@ -318,7 +318,8 @@ mod tests {
             |record: &&Record| record.count.is_none() && record.outcome == AuditOutcome::Ok;
         let actions = forwards.iter().filter(single).map(|record| record.action.clone());
         assert!(actions.eq((0..5_000).map(|number| number.to_string())));
-        assert!(forwards.last().unwrap().count >= Some(2_990));
+        let summary = forwards.last().unwrap();
+        assert!(summary.count >= Some(2_990) && summary.time > forwards[0].time);
         let backwards = all(&log, Query { is_backwards: true, ..Query::default() }).await;
         assert!(backwards.iter().rev().eq(&forwards));
         let (user, outcome) = (Some("anna".to_owned()), Some(AuditOutcome::Ok));

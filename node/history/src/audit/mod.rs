@@ -12,4 +12,4 @@ mod writer;
 
 pub use log::{AuditLog, Delivery, JournalUsage, LogState, RequestId};
 pub use read::{PAGE_RECORDS_MAX, Page, Query};
-pub use record::Record;
+pub use record::{NO_CREDENTIAL, Record};

@@ -46,16 +46,16 @@ impl Query {
     /// Whether the filters let `record` pass.
     pub fn matches(&self, record: &Record) -> bool {
         let object = record.object.as_deref().unwrap_or_default();
-        let is_user = |name: &String| {
-            [&record.user, &record.subject].into_iter().flatten().any(|own| own == name)
-        };
+        // A stranger's subject may be any text, also the name of a user.
+        let subject = record.subject.as_ref().filter(|_| record.user.is_some());
+        let is_user = |name: &String| record.user.as_ref() == Some(name) || subject == Some(name);
         // An object that was not found has no stack, but its name tells which one was meant.
         let is_in = |stack: &String| {
             record.stack.as_ref().map_or_else(|| is_named_after(object, stack), |own| own == stack)
         };
         let is_object = |name: &String| {
             let rest = object.strip_prefix(name.as_str());
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', ':']))
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', ':', ' ']))
         };
         self.user.as_ref().is_none_or(is_user)
             && self.stack.as_ref().is_none_or(is_in)
@@ -151,5 +151,18 @@ impl Reader {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stranger_is_not_found_under_the_name_that_it_claims() {
+        let query = Query { user: Some("anna".to_owned()), ..Query::default() };
+        let stranger = Record { subject: Some("anna".to_owned()), ..Record::default() };
+        assert!(!query.matches(&stranger));
+        assert!(query.matches(&Record { user: Some("staff".to_owned()), ..stranger }));
     }
 }

@@ -8,6 +8,9 @@ use std::net::IpAddr;
 
 const TEXT_BYTES_MAX: usize = 256;
 
+/// The [`Record::reason`] for a stranger who has shown nothing at all.
+pub const NO_CREDENTIAL: &str = "no credential";
+
 /// Each journal with its room on the disk, in the order of their variants.
 pub(super) const JOURNALS: [(AuditJournal, u64); 4] = [
     (AuditJournal::Actions, 128 << 20),

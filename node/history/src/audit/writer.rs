@@ -185,7 +185,7 @@ impl Writer {
             if summary.journal() == AuditJournal::Actions {
                 summary.reason = Some("kept as excess".to_owned());
             }
-            self.keep(Record { begun: None, ..summary });
+            self.keep(Record { time: SystemTime::now().into(), begun: None, ..summary });
         }
     }
 

@@ -80,6 +80,8 @@ as anna shoal svc run shop_web echo marker-of-one-off
 as anna api '/shoal/v1/tasks/shop_web/tunnel?port=80' -X POST -H 'Connection: Upgrade' -H 'Upgrade: tcp' -m 1 2>/dev/null || true
 is 'anna exec shop_web.1 ok anna attach shop_web.run ok' distinct --kind terminal
 is 'anna copy in shop_web.1 ok anna copy out shop_web.1 ok' distinct --kind copy
+refused admin as anna shoal svc exec --privileged shop_web true
+soon is 'exec shop_web.1 refused by the node' field '{{.Action}} {{.Object}} {{.Outcome}} {{.Reason}}' --kind terminal
 is 'anna forward port shop_web.1:80 ok' told --kind tunnel --object shop_web
 
 # Root's own containers, secrets that are handed out, and a stream that fails after its status 200.
@@ -107,6 +109,18 @@ has 'anna read audit - refused' told --outcome refused
 is 'ci create service shop_bad refused' told --object shop_bad
 is 'ci failed not_found' field '{{.User}} {{.Outcome}} {{.Reason}}' --stack vault
 is 'authenticate refused unknown credential' field '{{.Action}} {{.Outcome}} {{.Reason}}' --kind login
+new_token short --role viewer --stack shop --expires 2s
+soon is 401 as short status_of /info
+credential=$(field '{{.Credential}}' --user short --kind login)
+shoal token rm short
+is 401 as short status_of /info
+is "$credential unknown credential" field '{{.Credential}} {{.Reason}}' --kind login
+test "${#credential}" -gt 20
+create bank_db --replicas 0 -l com.docker.stack.namespace=bank busybox true
+refused 'not found' as anna shoal svc exec bank_db true
+is 'anna bank_db refused hidden object' field '{{.User}} {{.Object}} {{.Outcome}} {{.Reason}}' --stack bank
+as anna shoal volume restore shop_data --as shop_copy 2>/dev/null || true
+is 'anna shop_data as shop_copy' field '{{.User}} {{.Object}}' --object shop_data
 api /shoal/v1/login/link -H 'Content-Type: application/json' -d '{"Code": "marker-of-code"}'
 is 'log in by link refused' field '{{.Action}} {{.Outcome}}' --kind login
 is 404 as ci status_of '/services/a%0A%1B%5B2Jb' -X DELETE
@@ -139,11 +153,11 @@ api '/info?[1-50]' -H 'Authorization: Bearer wrong'
 wait $flood
 as anna shoal svc exec shop_web true
 kept() { cat "$journals/$1"/*.jsonl | grep -c "$2"; }
-is 2300 lines eval 'told --user ci --action "remove one-off" | grep . | sort -u'
+is 2300 lines eval 'told --user ci --action "remove one-off" | grep flood- | sort -u'
 test "$(kept actions flood-)" -lt 2010
 test "$(kept excess flood-)" -ge 295
 test "$(kept refusals 'read unlock key')" -le 205
-test "$(kept strangers authenticate)" -le 22
+test "$(kept strangers authenticate)" -le 23
 refusals() { shoal audit -n 10000 --format '{{or .Count 1}}' "$@" | awk '{ sum += $1 } END { print sum }'; }
 is 600 refusals --action 'read unlock key'
 has 'times: kept as excess' shoal audit --user ci --action 'remove one-off'

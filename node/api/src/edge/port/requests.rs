@@ -108,7 +108,7 @@ impl Requests {
             if is_page {
                 return Ok(last(self.show_page(request, None).await));
             }
-            self.refused(peer.address, "no credential");
+            self.refused(peer.address, shoal_history::audit::NO_CREDENTIAL);
             return Err(ApiError::new(
                 StatusCode::UNAUTHORIZED,
                 "this needs a login: use `shoal user login`, or set `SHOAL_TOKEN`",
@@ -123,7 +123,7 @@ impl Requests {
     }
 
     fn refused(&self, address: SocketAddr, reason: &'static str) {
-        crate::audit::stranger_refused(&self.api, Some(address), reason);
+        crate::audit::stranger_refused(&self.api, address, None, reason);
     }
 
     fn authenticate(
@@ -137,7 +137,7 @@ impl Requests {
                 LoginRefusal::Expired => (StatusCode::UNAUTHORIZED, "expired credential"),
                 LoginRefusal::OutOfTouch => (StatusCode::SERVICE_UNAVAILABLE, "no leader"),
             };
-            self.refused(address, reason);
+            crate::audit::stranger_refused(&self.api, address, Some(digest), reason);
             ApiError::new(status, refused.to_string())
         })
     }
