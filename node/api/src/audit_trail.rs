@@ -125,7 +125,13 @@ impl Trail {
 
     /// Whether the request names an object that exists, but not for its caller. If so, the record gets that object's stack.
     pub(crate) fn names_hidden_object(&self) -> bool {
-        let Some(entry) = self.entry.as_ref().filter(|entry| entry.caller.credential.is_some() && !entry.caller.is_admin()) else { return false };
+        let Some(entry) = self
+            .entry
+            .as_ref()
+            .filter(|entry| entry.caller.credential.is_some() && !entry.caller.is_admin())
+        else {
+            return false;
+        };
         let Some(name) = entry.draft.lock().record.object.clone() else { return false };
         let Some(stack) = entry.ops.stack_of(&name) else { return false };
         let is_hidden = !entry.caller.access.sees(stack.as_deref());

@@ -119,7 +119,12 @@ pub(crate) fn refused(api: &Api, words: &'static str) {
 }
 
 /// Records that somebody was turned away at the port for people, before any route. `shown` is what it has tried.
-pub(crate) fn stranger_refused(api: &Api, address: SocketAddr, shown: Option<&CredentialDigest>, reason: &'static str) {
+pub(crate) fn stranger_refused(
+    api: &Api,
+    address: SocketAddr,
+    shown: Option<&CredentialDigest>,
+    reason: &'static str,
+) {
     if !is_recording(api, When::Recording) {
         return;
     }

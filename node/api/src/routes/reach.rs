@@ -158,8 +158,15 @@ fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
 }
 
 /// `trail` is given for a tunnel to a task's API, in which the node may refuse the request.
-fn switch(api: &Api, upgrade: OnUpgrade, halves: (ReadHalf, WriteHalf), trail: Option<Trail>) -> Response {
-    shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves, trail)));
+fn switch(
+    api: &Api,
+    upgrade: OnUpgrade,
+    halves: (ReadHalf, WriteHalf),
+    trail: Option<Trail>,
+) -> Response {
+    shoal_spawn::spawn(
+        api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves, trail)),
+    );
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
     (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }
@@ -173,10 +180,17 @@ async fn open(
     call.into_bytes().await
 }
 
-async fn join(upgrade: OnUpgrade, (from_node, mut to_node): (ReadHalf, WriteHalf), mut trail: Option<Trail>) {
+async fn join(
+    upgrade: OnUpgrade,
+    (from_node, mut to_node): (ReadHalf, WriteHalf),
+    mut trail: Option<Trail>,
+) {
     let mut start = Vec::new();
     let mut from_node = InspectReader::new(from_node, move |bytes: &[u8]| {
-        let Some(is_refusal) = trail.as_ref().and_then(|_| begins_with_refusal(&mut start, bytes)) else { return };
+        let Some(is_refusal) = trail.as_ref().and_then(|_| begins_with_refusal(&mut start, bytes))
+        else {
+            return;
+        };
         if let Some(trail) = trail.take().filter(|_| is_refusal) {
             trail.end(AuditOutcome::Refused, Some("by the node".to_owned()));
         }

@@ -55,9 +55,13 @@ impl Budget {
             AuditJournal::Strangers => {
                 let own = Source::Stranger(record.address.map(network), record.reason.clone());
                 // Scanners come from many addresses, and must not take the buckets of those who try to get in.
-                let has_room = self.strangers.len() < STRANGERS_MAX && record.reason.as_deref() != Some(NO_CREDENTIAL);
+                let has_room = self.strangers.len() < STRANGERS_MAX
+                    && record.reason.as_deref() != Some(NO_CREDENTIAL);
                 let is_own = has_room || self.strangers.contains_key(&own);
-                (&mut self.strangers, if is_own { own } else { Source::Stranger(None, record.reason.clone()) })
+                (
+                    &mut self.strangers,
+                    if is_own { own } else { Source::Stranger(None, record.reason.clone()) },
+                )
             }
             AuditJournal::Refusals => {
                 (&mut self.users, Source::Refusals(record.user.clone(), record.via))
@@ -163,7 +167,8 @@ mod tests {
             outcome: AuditOutcome::Refused,
             ..Record::default()
         };
-        let scanners = (0..200).filter(|number| budget.admits(&from(*number, NO_CREDENTIAL), 400, now));
+        let scanners =
+            (0..200).filter(|number| budget.admits(&from(*number, NO_CREDENTIAL), 400, now));
         assert_eq!(scanners.count(), 20);
         assert!(budget.admits(&from(7, "unknown credential"), 400, now));
         let expected = Record { address: None, count: Some(180), ..from(0, NO_CREDENTIAL) };
