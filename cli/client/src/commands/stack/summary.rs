@@ -8,6 +8,7 @@ use crate::commands::print;
 use crate::error::Result;
 use crate::local_time;
 use crate::render::human;
+use shoal_model::Timestamp;
 use shoal_model::error::escaped;
 use shoal_model::quote::with_quote;
 use shoal_wire::docker::route::RouteTls;
@@ -63,7 +64,8 @@ pub(super) async fn show(
     });
     let addresses = routes.map(|routes| addresses(&routes, &services)).unwrap_or_default();
     let expiry = status.expires_at.as_deref().and_then(human::parse).map(|at| {
-        format!("This preview and its data will be removed at {}", local_time::absolute(at))
+        let at = local_time::absolute(Timestamp::from_seconds(at.seconds()));
+        format!("This preview and its data will be removed at {at}")
     });
     let lines =
         stopped.chain(addresses).chain(expiry).map(|line| format!("  {}\n", escaped(&line)));
