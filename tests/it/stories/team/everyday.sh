@@ -59,7 +59,7 @@ shows() {
     done
     lacks hunter2 cat vera.out
 }
-shows 'Nothing is wrong' status
+shows 'Services:  1 of 1' status
 shows shop_web svc ls
 shows worker1 svc ps shop_web
 shows shop_web svc inspect shop_web

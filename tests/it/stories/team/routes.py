@@ -162,6 +162,8 @@ def query_of(path):
 
 def body_of(method, path, name):
     """A body that gets past the parser, so that the request reaches the check of its object."""
+    if path == "/auth":
+        return {"username": "user", "password": "words", "serveraddress": "127.0.0.1:1"}
     if method in ["GET", "HEAD", "DELETE"] or path.endswith("/tunnel"):
         return None
     if path == "/services/{id}/update":
@@ -194,7 +196,9 @@ def try_row(client, method, path):
         twin = name and unknown_twin(name)
         target, body = make(twin)
         status, text = client.ask(method, target, body)
-        expect(status not in [401, 500, 503], "failed", client, method, target, (status, text))
+        # As with Docker, a login to a registry that is out of reach has the status 500.
+        is_refused_registry = target == "/auth" and "has no public address" in text
+        expect(status not in [401, 500, 503] or is_refused_registry, "failed", client, method, target, (status, text))
         found = leaks(text, foreign_markers + ([] if client is deployer else PASSWORDS))
         expect(not found, "leak", client, method, target, found)
         if name:
