@@ -13,7 +13,7 @@ use crate::wait::retry;
 use shoal_model::access::oidc::SUBJECT;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::identity::{
-    CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewToken, REMOVE_TOKEN,
+    CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewAccessToken, REMOVE_TOKEN,
     REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, Role, TOKENS, USER, USERS, WHOAMI,
 };
 use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};
@@ -70,7 +70,7 @@ pub(super) async fn token(client: &Client, command: TokenCommand) -> Result<()> 
     match command {
         TokenCommand::Create { name, grant, expires } => {
             let expires_seconds = seconds("--expires", expires.as_deref())?;
-            let new = NewToken { grants: vec![required_grant(grant)?], expires_seconds };
+            let new = NewAccessToken { grants: vec![required_grant(grant)?], expires_seconds };
             let made = client.v1(&CREATE_TOKEN, &[&name]).body(&new).send().await?;
             eprintln!(
                 "The token `{name}` expires {}, and is not shown again. Set SHOAL_HOST={}, and SHOAL_TOKEN to:",

@@ -35,7 +35,7 @@ pub const REMOVE_USER: Endpoint<(), RemoveUserQuery> = Endpoint::new(
 pub const TOKENS: Endpoint<Vec<Identity>> =
     Endpoint::new(Method::Get, "/access-tokens", "Lists the tokens by name, without their texts.");
 
-pub const CREATE_TOKEN: Endpoint<CreatedToken, (), NewToken> = Endpoint::new(
+pub const CREATE_TOKEN: Endpoint<CreatedToken, (), NewAccessToken> = Endpoint::new(
     Method::Post,
     "/access-tokens/{name}",
     "Creates a token. No other answer has its text.",
@@ -163,7 +163,7 @@ objects! {
     }
 
     /// A token to create.
-    pub struct NewToken {
+    pub struct NewAccessToken {
         grants: Vec<Grant>,
         /// The default is 90 days, and the most is 366.
         expires_seconds: Option<u64>,
