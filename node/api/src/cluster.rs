@@ -148,6 +148,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::ListAllowances(_)
             | Is::ListSilences(_)
             | Is::ListIdentities(_)
+            | Is::ListProviders(_)
             | Is::PlanRebalance(_)
             | Is::PlanDrain(_)
             | Is::PlanNodeLoss(_)

@@ -13,7 +13,7 @@ use crate::wait::retry;
 use shoal_model::access::oidc::SUBJECT;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::identity::{
-    CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewInvitation, NewAccessToken, REMOVE_TOKEN,
+    CREATE_TOKEN, GRANT, Grant, INVITE, Identity, NewAccessToken, NewInvitation, REMOVE_TOKEN,
     REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, Role, TOKENS, USER, USERS, WHOAMI,
 };
 use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};

@@ -98,7 +98,10 @@ async fn invite(api: Api, call: V1<(), wire::NewInvitation>) -> ApiResult<wire::
     Ok(wire::Invitation { link: link.to_text(), expires_at: expiry_of(&view, id) })
 }
 
-async fn create_token(api: Api, call: V1<(), wire::NewAccessToken>) -> ApiResult<wire::CreatedToken> {
+async fn create_token(
+    api: Api,
+    call: V1<(), wire::NewAccessToken>,
+) -> ApiResult<wire::CreatedToken> {
     let wire::NewAccessToken { grants, expires_seconds } = call.body;
     let new = new_identity(call.name, IdentityKind::Token, &grants, expires_seconds)?;
     let (port, authority) = open_port(&api).await?;
