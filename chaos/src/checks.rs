@@ -44,9 +44,19 @@ pub struct Watch {
     stopped_for_data: BTreeSet<TaskId>,
     /// The version of the networks that each node has applied.
     applied: BTreeMap<u64, u64>,
+    leases: BTreeMap<u64, Leases>,
     stacks: StackWatch,
     volumes: VolumeWatch,
     moves: MoveWatch,
+}
+
+/// What was seen of the leases of one node. The leader counts on a lease also while the node's daemon restarts.
+#[derive(Debug, Default)]
+struct Leases {
+    /// The end of the newest one.
+    until: Duration,
+    /// The last time at which the node had none.
+    lapsed_at: Duration,
 }
 
 impl Watch {
@@ -62,6 +72,7 @@ impl Watch {
             self.look_at_store(world, number, now);
         }
         self.volumes.write(world, now);
+        self.note_leases(world, now);
         for (number, machine) in world.machines() {
             let applied = machine.overlay.state();
             let version = applied.version.0;
@@ -118,7 +129,7 @@ impl Watch {
 
     /// No task receives a stop request while a node with a lease still sends it new connections, unless every lease of
     /// the time when it left rotation is over, or its node was down: it had left rotation before, and a returning node
-    /// stops unwanted tasks at once.
+    /// stops unwanted tasks at once. A node that gets a new lease after a gap was not waited for, and can't have been.
     fn drained_before_it_stops(&self, world: &World, node: u64, task: TaskId, now: Duration) {
         let Some(state) = world.newest() else {
             return;
@@ -127,10 +138,8 @@ impl Watch {
         let Some(stored) = state.task(task).filter(|one| !one.status.state.is_terminal()) else {
             return;
         };
-        let lease = ClusterSpec::default().lease_ms;
-        let lease = Duration::from_millis(lease).saturating_sub(STEP_MAX);
-        let drained =
-            self.unwanted.get(&task).is_some_and(|since| now.saturating_sub(*since) >= lease);
+        let since = self.unwanted.get(&task);
+        let drained = since.is_some_and(|since| now.saturating_sub(*since) >= lease());
         let is_lost = stored
             .node_id
             .and_then(|id| state.node(id))
@@ -139,16 +148,25 @@ impl Watch {
             return;
         }
         for (number, machine) in world.machines() {
-            let grant = world.agent(number).and_then(|agent| agent.lease());
-            let is_leased =
-                grant.is_some_and(|it| now < Duration::from_nanos(it.asked_at_ns) + lease);
-            if is_leased && machine.overlay.sends_to(task) {
+            let is_leased = lease_end(world, number).is_some_and(|end| now < end);
+            let lapsed_at = self.leases.get(&number).map(|leases| leases.lapsed_at);
+            let had_a_gap = lapsed_at.zip(since).is_some_and(|(lapsed, since)| lapsed >= *since);
+            if is_leased && !had_a_gap && machine.overlay.sends_to(task) {
                 let name = stored.name();
-                let since = self.unwanted.get(&task);
                 world.trace().violation(format!(
                     "`{name}` ({task}) on node{node} is told to stop at {now:?}, unwanted since {since:?}, while \
                      node{number} sends it connections"
                 ));
+            }
+        }
+    }
+
+    fn note_leases(&mut self, world: &World, now: Duration) {
+        for (number, _) in world.machines() {
+            let leases = self.leases.entry(number).or_default();
+            leases.until = leases.until.max(lease_end(world, number).unwrap_or_default());
+            if leases.until <= now {
+                leases.lapsed_at = now;
             }
         }
     }
@@ -228,6 +246,17 @@ impl Watch {
             self.states.pop_first();
         }
     }
+}
+
+/// The length of a lease, less what may pass between two looks.
+fn lease() -> Duration {
+    Duration::from_millis(ClusterSpec::default().lease_ms).saturating_sub(STEP_MAX)
+}
+
+/// When the lease ends that the agent of node `number` knows of.
+fn lease_end(world: &World, number: u64) -> Option<Duration> {
+    let grant = world.agent(number)?.lease()?;
+    Some(Duration::from_nanos(grant.asked_at_ns) + lease())
 }
 
 /// At no instant two containers of one slot run if the slot must stop on a partition.
