@@ -65,6 +65,11 @@ pub(super) const ACCEPTED: &[(&str, Rule)] = &[
             && found.aspect == "client header connection"
             && found.ours.as_deref() == Some("close")
     }),
+    ("Early answer", |case, found| {
+        // Whether a rival loses the answer depends on which packet comes first, and on a busy machine both often do.
+        let is_lost = matches!(found.theirs.as_deref(), Some(NO_STATUS | "502"));
+        case.is_early && is_lost && found.is_status(&case.status[..3])
+    }),
     ("Empty body", |case, found| {
         let has_none = ["204", "304"].iter().any(|status| case.status.starts_with(status));
         let is_empty_stream = case.protocol == Protocol::Http2 && case.request.body_bytes == 0;
