@@ -42,6 +42,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             ("post /services/{name}/one-offs", "stuck", "", ONE_OFF),
         ];
         let all_calls = one_off_calls.into_iter().chain(calls(&image, task.trim()));
+        let all_calls = all_calls.chain(calls_of_a_team());
         for (route, name, query, body) in all_calls {
             let (method, path) = route.split_once(' ').unwrap();
             let line = format!(
@@ -61,9 +62,11 @@ fn root_every_json_answer_fits_the_openapi_document() {
             unchecked.remove(route);
         }
         // A restore answers with the same type as `survivor`. The stories of backups read their list, and restore them.
-        // The story of platforms combines images.
+        // The story of platforms combines images. Logins and links need a user at the access port, as the stories of `team` have.
+        unchecked.retain(|route| !route.starts_with("post /login/"));
         let untried = [
             "get /backups",
+            "post /browser-links",
             "post /images/combine",
             "post /restores",
             "post /swarm/backups/restore",
@@ -145,6 +148,38 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("post /silences", "", "", r#"{"Subject":"stuck","Seconds":60}"#),
         ("get /silences", "", "", ""),
         ("post /nodes/{name}/drain", "worker1", "", r#"{"Force":true}"#),
+    ]
+}
+
+/// As [`calls`], for users, their rights and the audit log.
+fn calls_of_a_team<'a>() -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
+    let grants = r#"{"Grants":[{"Role":"viewer","Stacks":["shop"]}],"ExpiresSeconds":600}"#;
+    let grant = r#"{"Role":"deployer","Stacks":["site"],"Hosts":["site.test"]}"#;
+    let job = r#"{"Name":"job","Claims":{"repository_id":"1","repository_owner_id":"2"},
+        "Grants":[{"Role":"viewer","Stacks":["shop"]}]}"#;
+    let allowance = r#"{"Stacks":"shop","Allow":[{"Kind":"image","Name":"busybox"}]}"#;
+    vec![
+        ("post /access/open", "", "", "{}"),
+        ("get /access", "", "", ""),
+        ("get /access/listeners", "", "", ""),
+        ("post /users/{name}/invitation", "anna", "", grants),
+        ("post /users/{name}/grant", "anna", "", grant),
+        ("post /users/{name}/revoke", "anna", "", r#"{"Stacks":["shop"]}"#),
+        ("get /users/{name}", "anna", "", ""),
+        ("post /access-tokens/{name}", "ci", "", grants),
+        ("get /access-tokens", "", "", ""),
+        ("post /providers", "", "", r#"{"Name":"github","Type":"github"}"#),
+        ("post /providers/{name}/users", "github", "", job),
+        ("get /providers", "", "", ""),
+        ("get /login/providers", "", "", ""),
+        ("get /users", "", "", ""),
+        ("get /whoami", "", "", ""),
+        ("post /allowances", "", "", allowance),
+        ("get /allowances", "", "", ""),
+        ("post /audit/receivers", "", "", r#"{"URL":"http://127.0.0.1:9/audit"}"#),
+        ("get /audit/status", "", "", ""),
+        ("get /audit", "", "", ""),
+        ("post /access/close", "", "", ""),
     ]
 }
 
