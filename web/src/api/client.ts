@@ -29,7 +29,7 @@ export const seesMachines = () =>
   hasRole("admin") || !!whoami()?.Grants.some((grant) => grant.Stacks.includes("*"));
 
 /** Whether the caller has this role in `stack`, or else in some stack. It only decides what the page offers. */
-export function hasRole(role: V1["Role"], stack?: string) {
+export function hasRole(role: V1["GrantRole"], stack?: string) {
   const caller = whoami();
   const covers = (pattern: string) =>
     pattern.endsWith("*") ? stack?.startsWith(pattern.slice(0, -1)) : pattern === stack;

@@ -72,6 +72,7 @@ pub const REDEEM_LINK: Endpoint<Session, (), LinkCode> = Endpoint::new(
 
 words! {
     /// A `viewer` sees state and logs. A `deployer` changes and enters its stacks. An `admin` is root.
+    #[schemars(rename = "GrantRole")]
     pub enum Role {
         Viewer = "viewer",
         Deployer = "deployer",

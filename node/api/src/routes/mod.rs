@@ -136,6 +136,17 @@ mod tests {
     }
 
     /// `SHOAL_UPDATE_GOLDEN=1` writes both files anew.
+    /// The second type of a name gets a number, and which one is second changes with the order of the routes.
+    #[test]
+    fn no_two_schemas_share_a_name() {
+        let document = serde_json::to_value(openapi::document(&table())).unwrap();
+        let schemas = document["components"]["schemas"].as_object().unwrap();
+        for name in schemas.keys() {
+            let stem = name.trim_end_matches(char::is_numeric);
+            assert!(stem == name || !schemas.contains_key(stem), "rename one type `{stem}`");
+        }
+    }
+
     #[test]
     fn the_reference_has_the_openapi_document_and_the_permissions_of_the_table() {
         let path = |name| format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
