@@ -1,7 +1,7 @@
 //! The people and machines that may log in, and the caller that one of them becomes.
 
 use super::credential::{CredentialKind, CredentialView};
-use super::grant::Grant;
+use super::grants::Grants;
 use super::oidc::OidcRule;
 use super::rights::Access;
 use crate::id::{CredentialId, IdentityId};
@@ -17,7 +17,7 @@ pub struct Identity {
     /// Unique among the identities of all kinds.
     pub name: String,
     pub kind: IdentityKind,
-    pub grants: Arc<[Grant]>,
+    pub grants: Grants,
     /// From then on none of its credentials count. A token always has one.
     pub expires_at: Option<Timestamp>,
 }
@@ -25,7 +25,7 @@ pub struct Identity {
 impl Identity {
     /// Its rights.
     pub fn access(&self) -> Access {
-        Access::new(self.name.as_str(), Arc::clone(&self.grants))
+        Access::sharing(self.name.clone(), self.grants.clone())
     }
 }
 

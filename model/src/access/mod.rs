@@ -6,6 +6,7 @@
 pub mod allowance;
 mod credential;
 mod grant;
+mod grants;
 mod identity;
 pub mod oidc;
 mod pattern;
@@ -16,6 +17,7 @@ pub use credential::{
     Credential, CredentialDigest, CredentialKind, CredentialView, LoginRefusal, NewCredential,
 };
 pub use grant::{Grant, GrantChange, Role};
+pub use grants::Grants;
 pub use identity::{Actor, Authenticated, Identity, IdentityKind, IdentityView};
 pub use pattern::{GrantError, HostPattern, PortRange, StackPattern};
 pub use rights::{Access, MissingGrant};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-const STACK_PATTERN_BYTES_MAX: usize = 64;
+pub(super) const STACK_PATTERN_BYTES_MAX: usize = 64;
 /// How much of a wrong text an error repeats.
 const QUOTED_CHARS_MAX: usize = 80;
 
@@ -39,12 +39,12 @@ pub struct StackPattern(String);
 impl StackPattern {
     /// Whether the stack with this name is meant.
     pub fn matches(&self, stack: &str) -> bool {
-        self.0.strip_suffix('*').map_or(self.0 == stack, |prefix| stack.starts_with(prefix))
+        self.prefix().map_or(self.0 == stack, |prefix| stack.starts_with(prefix))
     }
 
-    /// Whether this is `*`.
-    pub fn is_all(&self) -> bool {
-        self.0 == "*"
+    /// The beginning of the names that are meant. `None`: the pattern is one name.
+    pub(super) fn prefix(&self) -> Option<&str> {
+        self.0.strip_suffix('*')
     }
 
     /// The pattern as the user wrote it.

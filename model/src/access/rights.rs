@@ -1,13 +1,13 @@
 //! What one caller may do, and the refusal when that is not enough.
 
 use super::grant::{Grant, Role};
-use super::pattern::{PortRange, StackPattern, quoted};
+use super::grants::Grants;
+use super::pattern::{PortRange, quoted};
 use crate::route::Host;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::spec::Protocol;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::Arc;
 
 /// The rights of one caller.
 ///
@@ -16,13 +16,19 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     name: String,
-    grants: Arc<[Grant]>,
+    grants: Grants,
 }
 
 impl Access {
     /// The rights of the identity with this name.
-    pub fn new(name: impl Into<String>, grants: impl Into<Arc<[Grant]>>) -> Self {
-        Self { name: name.into(), grants: grants.into() }
+    pub fn new(name: impl Into<String>, grants: impl Into<Vec<Grant>>) -> Self {
+        let list: Vec<Grant> = grants.into();
+        Self::sharing(name.into(), list.into())
+    }
+
+    /// As [`Self::new`], for grants that have their index already.
+    pub(super) const fn sharing(name: String, grants: Grants) -> Self {
+        Self { name, grants }
     }
 
     /// The rights of whoever may use a daemon's own sockets, and of the cluster itself.
@@ -37,7 +43,7 @@ impl Access {
 
     /// Whether the caller may do everything.
     pub fn is_admin(&self) -> bool {
-        self.grants.iter().any(|grant| grant.role == Role::Admin)
+        self.highest_role() == Some(Role::Admin)
     }
 
     /// The name of the caller's identity.
@@ -52,17 +58,12 @@ impl Access {
 
     /// The highest role that the caller has anywhere.
     pub fn highest_role(&self) -> Option<Role> {
-        self.grants.iter().map(|grant| grant.role).max()
+        self.grants.highest_role()
     }
 
     /// The caller's highest role in a stack.
     pub fn role_in(&self, stack: Option<&str>) -> Option<Role> {
-        let role = |grant: &Grant| match (grant.role, stack) {
-            (Role::Admin, _) => Some(Role::Admin),
-            (role, Some(stack)) => grant.covers(stack).then_some(role),
-            (_, None) => grant.stacks.iter().any(StackPattern::is_all).then_some(Role::Viewer),
-        };
-        self.grants.iter().filter_map(role).max()
+        self.grants.role_in(stack)
     }
 
     /// Whether the objects of a stack exist for the caller.

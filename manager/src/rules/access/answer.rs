@@ -116,7 +116,7 @@ pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
 
 /// The event as the caller may see it. `None`: its object does not exist for the caller.
 pub(crate) fn event(sight: Sight<'_>, event: WatchEvent) -> Option<WatchEvent> {
-    let censor = Censor { sight, roles: &Default::default(), is_own_word: &|_| false };
+    let censor = Censor { sight, is_own_word: &|_| false };
     Some(match event {
         WatchEvent::Service(view) => WatchEvent::Service(censor.service(*view)?.into()),
         WatchEvent::Task(task, mut networks) => {

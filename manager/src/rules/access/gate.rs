@@ -101,11 +101,7 @@ impl Gate {
         let words = LazyCell::new(|| {
             written.split(|letter| !super::texts::is_in_name(letter)).collect::<BTreeSet<&str>>()
         });
-        work(Censor {
-            sight: self.sight(state),
-            roles: &Default::default(),
-            is_own_word: &|word| words.contains(word),
-        })
+        work(Censor { sight: self.sight(state), is_own_word: &|word| words.contains(word) })
     }
 
     const fn sight<'a>(&'a self, state: &'a State) -> Sight<'a> {

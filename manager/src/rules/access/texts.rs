@@ -5,11 +5,9 @@
 
 use super::sight::Sight;
 use crate::store::State;
-use shoal_model::access::{Access, Role};
+use shoal_model::access::Access;
 use shoal_model::secret::SecretKind;
 use shoal_model::task::Refusal;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 /// Stands for a name or an id.
 const HIDDEN: &str = "<hidden>";
@@ -17,12 +15,7 @@ const HIDDEN: &str = "<hidden>";
 /// Rewrites a stored text, such as the reason of a condition, for a reader who may not see all stacks.
 pub fn censor(state: &State, access: &Access, text: &mut String) {
     if !access.sees(None) {
-        Censor {
-            sight: Sight { state, access },
-            roles: &Default::default(),
-            is_own_word: &|_| false,
-        }
-        .text(text);
+        Censor { sight: Sight { state, access }, is_own_word: &|_| false }.text(text);
     }
 }
 
@@ -30,24 +23,11 @@ pub fn censor(state: &State, access: &Access, text: &mut String) {
 #[derive(Clone, Copy)]
 pub(super) struct Censor<'a> {
     pub(super) sight: Sight<'a>,
-    /// The caller's role in each stack that was asked for. A list has many objects of one stack, and a caller may have many grants.
-    pub(super) roles: &'a RefCell<BTreeMap<String, Option<Role>>>,
     /// Whether the caller has written this word itself. Hiding it would tell that such an object exists.
     pub(super) is_own_word: &'a dyn Fn(&str) -> bool,
 }
 
 impl Censor<'_> {
-    /// As [`Access::role_in`].
-    pub(super) fn role_in(self, stack: Option<&str>) -> Option<Role> {
-        let Some(name) = stack else { return self.sight.access.role_in(None) };
-        let known = self.roles.borrow().get(name).copied();
-        known.unwrap_or_else(|| {
-            let role = self.sight.access.role_in(stack);
-            self.roles.borrow_mut().insert(name.to_owned(), role);
-            role
-        })
-    }
-
     pub(super) fn text(self, text: &mut String) {
         if text.is_empty() {
             return;

@@ -13,7 +13,7 @@ use shoal_model::{Cluster, RecordedStack, Secret, Task, Volume};
 
 impl Censor<'_> {
     pub(super) fn service(self, mut view: ServiceView) -> Option<ServiceView> {
-        if self.role_in(view.service.stack())? < Role::Deployer {
+        if self.sight.access.role_in(view.service.stack())? < Role::Deployer {
             let history = std::mem::take(&mut view.service.history);
             let redact =
                 |version: SpecVersion| SpecVersion { spec: version.spec.redacted(), ..version };
@@ -29,7 +29,7 @@ impl Censor<'_> {
     }
 
     pub(super) fn task(self, mut task: Task) -> Option<Task> {
-        let role = self.role_in(task.stack())?;
+        let role = self.sight.access.role_in(task.stack())?;
         self.refusals(&mut task.status.refusals);
         if role < Role::Deployer {
             return Some(task.redacted());

@@ -96,7 +96,7 @@ fn new_identity(request: &CreateIdentity, now: Timestamp) -> Result<Identity, Fa
         meta: Meta::default(),
         name: name.clone(),
         kind: kind.clone(),
-        grants: grants.as_slice().into(),
+        grants: grants.clone().into(),
         expires_at,
     })
 }
