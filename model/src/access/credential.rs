@@ -103,7 +103,8 @@ pub struct Credential {
     pub subject: Option<String>,
     /// The computer that has the certificate, as its client says.
     pub device: Option<String>,
-    /// The credential with which this link or session was made. It ends with that one.
+    /// The login with which this link, session or invitation was made. It ends with that one. An invitation's is an admin's,
+    /// and so may be of another identity.
     pub parent: Option<CredentialId>,
     /// The invitation for which this certificate was traded.
     pub invitation: Option<CredentialId>,

@@ -152,7 +152,7 @@ objects! {
         stack: Option<String>,
         /// Why the outcome is not `ok`: the code of the error, or a few fixed words.
         reason: Option<String>,
-        /// Set in a summary: the number of records that it stands for. Its other fields are those of the last one.
+        /// Set in a summary: the number of records that it stands for. It has only the fields in which they agree.
         count: Option<u64>,
         /// The id of the record that told of the beginning.
         #[serde(rename = "BegunID")]

@@ -82,7 +82,7 @@ objects! {
         port: Option<u16>,
         /// The name for browsers. An empty text removes it.
         name: Option<String>,
-        /// Replaces the root. No client trusts the port any more until it has logged in again.
+        /// Replaces the root, ends all logins and removes all tokens. Only a caller without a login, as on a manager's socket, may set it.
         new_root: Option<bool>,
     }
 }
