@@ -360,12 +360,10 @@ impl std::fmt::Display for StayReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::HasData => f.write_str("it has data, so it never goes back by itself"),
-            Self::AfterJob(job) => {
-                write!(
-                    f,
-                    "the job `{job}` has completed, and it had not failed when the others went back"
-                )
-            }
+            Self::AfterJob(job) => write!(
+                f,
+                "the job `{job}` has completed, and the old version may not work with what it has changed"
+            ),
             Self::IsNew => f.write_str("it is new, so it has no earlier version"),
             Self::IsJob => f.write_str("a rollback never runs a job again"),
             Self::WasChanged => f.write_str("another command has changed it meanwhile"),
