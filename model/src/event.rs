@@ -87,7 +87,7 @@ pub struct Event {
     pub attributes: BTreeMap<String, String>,
     pub time: Timestamp,
     pub scope: Scope,
-    /// The user who has asked for it, as `USER@NODE`. `None` if Shoal or a program has caused it.
+    /// The user who has asked for it: the name of a login, or `USER@NODE`. `None` if Shoal or a program has caused it.
     pub author: Option<Arc<str>>,
 }
 

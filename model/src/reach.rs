@@ -14,7 +14,7 @@ pub struct ReachRequest {
     /// [`Target::Builder`] has none, and ignores it.
     pub task_id: TaskId,
     pub target: Target,
-    /// Who has asked the manager, as `USER@NODE`. The node names them in its events.
+    /// Who has asked the manager: the name of a login, or `USER@NODE`. The node names them in its events.
     pub author: String,
     /// Narrows a tunnel to the API. The manager records the purpose and can't see the bytes, so the node enforces it.
     #[serde(default, with = "Setting::<9, 741>")]

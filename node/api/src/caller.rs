@@ -102,7 +102,7 @@ pub(crate) enum Confinement {
 /// The client of a request, as its listener has authenticated it.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// The user of a unix socket, or the common name of a client certificate. For a manager's tunnel, `USER@NODE`.
+    /// The user of a unix socket, or the common name of a client certificate. For a manager's tunnel, the author there.
     pub(crate) name: Arc<str>,
     pub(crate) permission: Permission,
     /// The caller's roles. Whoever may use one of the daemon's own sockets is root.

@@ -68,11 +68,12 @@ impl Api {
         &self.engine.0
     }
 
-    /// The caller as events name them: `USER@NODE`.
+    /// The caller as events name them: by the name of the login, or else as `USER@NODE`.
     pub(crate) fn author(&self) -> String {
-        match self.caller.confinement {
-            Some(_) => self.caller.name.to_string(),
-            None => format!("{}@{}", self.caller.name, self.status.settings().hostname),
+        match (&self.caller.login, &self.caller.confinement) {
+            (Some(login), _) => login.actor().name,
+            (None, Some(_)) => self.caller.name.to_string(),
+            (None, None) => format!("{}@{}", self.caller.name, self.status.settings().hostname),
         }
     }
 }

@@ -210,7 +210,7 @@ impl NodeQuery for MeasureDisk {
 #[derive(Debug)]
 pub struct PruneDisk {
     pub request: PruneNode,
-    /// Who has asked, as `USER@NODE`. The node names them in its events.
+    /// Who has asked: the name of a login, or `USER@NODE`. The node names them in its events.
     pub author: String,
 }
 

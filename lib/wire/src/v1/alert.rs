@@ -132,7 +132,7 @@ objects! {
         subject: Option<String>,
         until: String,
         comment: String,
-        /// `USER@NODE`.
+        /// The name of a login, or `USER@NODE`.
         author: Option<String>,
     }
 }

@@ -68,7 +68,7 @@ pub struct Event {
     pub attributes: BTreeMap<String, String>,
     /// `local` for an event of one node's engine, and `swarm` for one of the cluster's objects.
     pub scope: String,
-    /// The user who has asked for it, as `USER@NODE`. Absent if Shoal or a program has caused it.
+    /// The user who has asked for it: the name of a login, or `USER@NODE`. Absent if Shoal or a program has caused it.
     pub author: Option<String>,
     /// The node on which it has happened, or to which. Absent outside of a cluster.
     #[serde(rename = "NodeID")]

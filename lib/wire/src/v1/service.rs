@@ -96,7 +96,7 @@ pub struct SpecVersion {
     /// Counts from 1.
     pub version: u64,
     pub created_at: String,
-    /// Who made this version, as `USER@NODE`. Null if the cluster did, as in an automatic rollback.
+    /// Who made this version: the name of a login, or `USER@NODE`. Null if the cluster did, as in an automatic rollback.
     pub author: Option<String>,
     pub rollout: Rollout,
     #[schemars(with = "DockerObject")]

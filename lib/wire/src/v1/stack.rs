@@ -303,7 +303,7 @@ objects! {
         #[serde(rename = "DeploymentID")]
         deployment_id: String,
         created_at: String,
-        /// Who deployed it, as `USER@NODE`.
+        /// Who deployed it: the name of a login, or `USER@NODE`.
         author: Option<String>,
         state: DeploymentState,
         /// Whether its deployment has gone back, or is doing so while the state is `releasing`.

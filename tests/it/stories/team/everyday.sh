@@ -35,6 +35,8 @@ dan stack deploy -c compose.yaml shop
 ROUND=2 dan stack deploy -c compose.yaml shop
 dan stack rollback shop
 has ROUND=1 dan svc exec shop_web env
+is dan eval "dan stack history shop --format '{{.Author}}' | sort -u"
+soon is dan eval "shoal events --since 1h --until 0s -f event=exec_start --format '{{.Actor.Attributes.author}}' | sort -u"
 refused "needs the role \`admin\`" dan svc exec --privileged shop_web true
 dan svc cp password shop_web:/data/index.html
 dan svc cp shop_web:/data/index.html fetched
