@@ -37,11 +37,11 @@ impl Handler for AddProvider {
 }
 
 impl Handler for RemoveProvider {
-    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<String>, Failure> {
         let Self { name, force } = self;
         let id = match call.state.provider_by_name(&name) {
             Some(found) => found.id,
-            None if call.repeated => return Ok(()),
+            None if call.repeated => return Ok(Vec::new()),
             None => return Err(Failure::not_found("provider", &name)),
         };
         let users = settings::users(call.state, id).count();
@@ -51,7 +51,8 @@ impl Handler for RemoveProvider {
                  their logins, or change its secret with `shoal access provider add --replace`"
             )));
         }
-        call.context.propose_chunks(settings::removal(call.state, id)).await
+        call.context.propose_chunks(settings::removal(call.state, id)).await?;
+        Ok(Vec::from_iter(settings::removal_warning(call.state, id, call.context.clock.now())))
     }
 }
 

@@ -618,11 +618,12 @@ requests! {
         /// A provider with this name, issuer and purpose gets the other settings, and keeps its users.
         replace: bool,
     } -> ();
+    /// Removes a provider, and returns what the admin should know about that.
     RemoveProvider {
         name: String,
         /// Its users are removed too. Otherwise it must have none.
         force: bool,
-    } -> ();
+    } -> Vec<String>;
     /// Opens a session for the identity whose rule a token meets. A manager asks this as root, for a stranger.
     LogInByProvider {
         token: Box<crate::access::oidc::VerifiedToken>,

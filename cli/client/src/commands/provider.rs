@@ -27,7 +27,10 @@ pub(super) async fn dispatch(client: &Client, command: ProviderCommand) -> Resul
         ProviderCommand::Rm { names, force } => {
             let query = RemoveProviderQuery { force };
             for_each(&names, async |name| {
-                client.v1(&REMOVE_PROVIDER, &[name]).query(&query).send().await?;
+                let removed = client.v1(&REMOVE_PROVIDER, &[name]).query(&query).send().await?;
+                for warning in removed.warnings {
+                    eprintln!("WARNING: {warning}");
+                }
                 print(&format!("{name}\n"))
             })
             .await

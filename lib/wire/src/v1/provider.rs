@@ -15,7 +15,7 @@ pub const ADD_PROVIDER: Endpoint<AddedProvider, (), NewProvider> = Endpoint::new
 )
 .status(201);
 
-pub const REMOVE_PROVIDER: Endpoint<(), RemoveProviderQuery> =
+pub const REMOVE_PROVIDER: Endpoint<RemovedProvider, RemoveProviderQuery> =
     Endpoint::new(Method::Delete, "/providers/{name}", "Removes a provider of OpenID Connect.");
 
 pub const ADD_PROVIDER_USER: Endpoint<AddedProviderUser, (), NewProviderUser> = Endpoint::new(
@@ -93,6 +93,11 @@ objects! {
         /// The address that a provider for people must allow as a redirect. Null while the access port is closed.
         #[serde(rename = "RedirectURL")]
         redirect_url: Option<String>,
+        warnings: Vec<String>,
+    }
+
+    /// What the admin should know about a provider that was removed.
+    pub struct RemovedProvider {
         warnings: Vec<String>,
     }
 

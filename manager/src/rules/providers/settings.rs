@@ -128,6 +128,18 @@ pub(crate) fn removal(state: &State, id: ProviderId) -> Vec<StoreAction> {
     users(state, id).map(|(user, _)| lifecycle::removal(user.id)).chain([own]).collect()
 }
 
+/// Tells if a provider has the last admins. Nothing is refused, because a manager's socket needs no login.
+pub(crate) fn removal_warning(state: &State, id: ProviderId, now: Timestamp) -> Option<String> {
+    let is_admin = |user: &Identity| is_current(user, now) && user.access().is_admin();
+    let own = users(state, id).filter(|(user, _)| is_admin(user)).count();
+    let all = state.identities().filter(|user| is_admin(user)).count();
+    (own > 0 && own == all).then(|| {
+        "the last admins were users of this provider, so no login has the role `admin` now: to get \
+         one, run `shoal user invite NAME --role admin` on a manager"
+            .to_owned()
+    })
+}
+
 /// The identities that log in through a provider, each with its rule.
 pub(crate) fn users(state: &State, id: ProviderId) -> impl Iterator<Item = (&Identity, &OidcRule)> {
     state.identities().filter_map(move |identity| match &identity.kind {

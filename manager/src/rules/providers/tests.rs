@@ -76,6 +76,17 @@ fn removing_a_provider_ends_its_sessions_and_no_others() {
 }
 
 #[test]
+fn removing_a_provider_warns_only_if_it_has_the_last_admins() {
+    let mut world = World::new();
+    let warns = |world: &World| settings::removal_warning(&world.state, PROVIDER, world.now);
+    assert_eq!(warns(&world), None);
+    world.add_user("anna", PROVIDER, &[("sub", "anna")]).unwrap();
+    assert!(warns(&world).unwrap().contains("the last admins"));
+    world.add_user("bob", OTHER_PROVIDER, &[("sub", "bob")]).unwrap();
+    assert_eq!(warns(&world), None);
+}
+
+#[test]
 fn provider_can_not_get_around_the_rules_of_its_issuer() {
     let world = World::new();
     for (name, issuer, system, is_good) in [

@@ -84,7 +84,7 @@ as bob shoal events >followed 2>&1 &
 following=$!
 as anna shoal whoami
 refused '--force' shoal access provider rm company
-shoal access provider rm --force company
+has 'the last admins' shoal access provider rm --force company
 has_ended() { ! kill -0 "$following"; }
 soon_seconds=10 soon has_ended
 refused 'log in again' as anna shoal whoami
