@@ -191,7 +191,11 @@ impl ControlApi {
         let author = user.map(|user| Author {
             user: printable(&user, Author::USER_CHARS_MAX),
             node_id: forwarder,
-            node_name: if credential.is_some() { String::new() } else { state.node_name(forwarder) },
+            node_name: if credential.is_some() {
+                String::new()
+            } else {
+                state.node_name(forwarder)
+            },
         });
         let mut context = Context { author: author.map(Arc::new), ..self.context.clone() };
         if !access.is_admin() {

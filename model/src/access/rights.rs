@@ -136,10 +136,18 @@ impl Access {
 
 /// A refusal. It names the caller, what it lacks, and the command with which an admin gives that.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("permission denied: `{name}` {lack}: an admin can run `shoal user grant {name} {}`", .lack.flags())]
+#[error("permission denied: {}", self.reason())]
 pub struct MissingGrant {
     name: String,
     lack: Lack,
+}
+
+impl MissingGrant {
+    /// The message without its first words, for a refusal that says more.
+    pub fn reason(&self) -> String {
+        let Self { name, lack } = self;
+        format!("`{name}` {lack}: an admin can run `shoal user grant {name} {}`", lack.flags())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -79,7 +79,10 @@ async fn add_provider(api: Api, call: V1<(), wire::NewProvider>) -> ApiResult<wi
     })
 }
 
-async fn remove_provider(api: Api, call: V1<wire::RemoveProviderQuery>) -> ApiResult<wire::RemovedProvider> {
+async fn remove_provider(
+    api: Api,
+    call: V1<wire::RemoveProviderQuery>,
+) -> ApiResult<wire::RemovedProvider> {
     let warnings = ask(&api, RemoveProvider { name: call.name, force: call.query.force }).await?;
     Ok(wire::RemovedProvider { warnings })
 }

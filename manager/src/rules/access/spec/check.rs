@@ -129,7 +129,7 @@ impl<'a> Check<'a> {
 
     pub(super) fn require_grant(&mut self, field: &str, granted: Result<(), MissingGrant>) {
         if let Err(missing) = granted {
-            self.refuse(field, missing.to_string().trim_start_matches(DENIED));
+            self.refuse(field, missing.reason());
         }
     }
 
