@@ -1,7 +1,7 @@
 //! What the check of a caller's rights adds to a request.
 //!
-//! One curl sends all requests, each caller's on a connection of its own. The callers take turns in a random order, so that a drift in the
-//! machine's speed affects all of them.
+//! One curl sends the requests of all callers that are compared, each caller's on a connection of its own. They take turns in a random
+//! order, so that a drift in the machine's speed affects all of them. The second caller is like the first, so its ratio shows the noise.
 
 use crate::api::Api;
 use crate::hosts::{Hosts, IMAGE};
@@ -11,10 +11,11 @@ use hyper::Method;
 use rand::seq::SliceRandom as _;
 use serde_json::{Value, json};
 use shoal_model::access::port::DEFAULT_PORT;
+use shoal_playground::Host;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-const ROUNDS: usize = 500;
+const ROUNDS: usize = 1_000;
 const WARM_UP_ROUNDS: usize = 10;
 /// The identities of the cluster, each with one grant.
 const IDENTITIES: usize = 1_000;
@@ -37,24 +38,30 @@ const REQUESTS: [(&str, &str, &str); 4] = [
 /// The requests that a caller makes in one turn, by their places in [`REQUESTS`].
 const PHASES: [&[usize]; 3] = [&[0], &[1], &[2, 3]];
 
-/// A caller, and the one that it is compared with.
+/// Each manager is a cluster of its own, and only the last has users.
+const CLUSTERS: [(&str, &str); 3] = [
+    ("manager1", "socket: no users"),
+    ("manager2", "socket: no users, again"),
+    (WITH_USERS, "socket: 1,000 users, audit"),
+];
+const WITH_USERS: &str = "manager3";
+
 struct Caller {
     name: &'static str,
-    baseline: usize,
     origin: String,
     /// A line of curl's configuration.
     login: String,
 }
 
 pub(crate) async fn measure(rounds: Option<usize>) -> Result<()> {
-    let hosts = Hosts::start(2, 0).await?;
-    let outcome = compare(&hosts, rounds.unwrap_or(ROUNDS)).await;
+    let hosts = Hosts::start(3, 1).await?;
+    let outcome = compare_all(&hosts, rounds.unwrap_or(ROUNDS)).await;
     hosts.finish(outcome).await
 }
 
-/// Each manager is a cluster of its own, and only the first has users.
-async fn compare(hosts: &Hosts, rounds: usize) -> Result<()> {
-    for name in ["manager1", "manager2"] {
+async fn compare_all(hosts: &Hosts, rounds: usize) -> Result<()> {
+    let mut on_sockets = Vec::new();
+    for (name, title) in CLUSTERS {
         hosts.host(name)?.shoal(["init"]).await?;
         let network =
             json!({ "Name": NETWORK, "Driver": "overlay", "Labels": { STACK_LABEL: "shop" } });
@@ -62,8 +69,18 @@ async fn compare(hosts: &Hosts, rounds: usize) -> Result<()> {
         for number in 0..SERVICES {
             hosts.api(name)?.declare(&service(&format!("shop_{number}"))).await?;
         }
+        let login = format!("unix-socket = {:?}", hosts.host(name)?.socket());
+        on_sockets.push(Caller { name: title, origin: format!("http://{name}"), login });
     }
-    let callers = callers(hosts).await?;
+    let at_port = add_users(hosts).await?;
+    println!("median of {rounds}, its ratio to the first caller's, and the size of the answer");
+    // The daemons are compared apart from the port's callers, and from a host of none of them, so that all have the same load.
+    compare(hosts.host("worker1")?, &on_sockets, rounds).await?;
+    compare(hosts.host(WITH_USERS)?, &at_port, rounds).await
+}
+
+/// Prints a line for each request and caller. curl runs on `host`.
+async fn compare(host: &Host, callers: &[Caller], rounds: usize) -> Result<()> {
     // A write leaves work behind, which would slow a read after it. So each phase has only one kind of request.
     let mut turns = Vec::new();
     let mut order: Vec<_> = (0..callers.len()).collect();
@@ -75,29 +92,29 @@ async fn compare(hosts: &Hosts, rounds: usize) -> Result<()> {
             }
         }
     }
-    let times = send(hosts, &callers, &turns).await?;
-    let mut series: Vec<[Series; REQUESTS.len()]> =
-        callers.iter().map(|_| Default::default()).collect();
-    let mut counts = vec![[0; REQUESTS.len()]; callers.len()];
-    for ((caller, request), time) in turns.into_iter().zip(times) {
-        counts[caller][request] += 1;
-        if counts[caller][request] > WARM_UP_ROUNDS {
-            series[caller][request].push(time);
-        }
-    }
-    println!("median of {rounds}, and its ratio to that of the first caller on the same way");
+    let answers = send(host, callers, &turns).await?;
+    ensure!(answers.len() == turns.len(), "curl has not answered for every request");
     for (request, (title, ..)) in REQUESTS.iter().enumerate() {
-        for (caller, own) in callers.iter().zip(&series) {
-            let median = own[request].median();
-            let ratio = median.div_duration_f64(series[caller.baseline][request].median());
-            println!("{title:<18} {:<34} {:>7} µs  {ratio:.2}", caller.name, median.as_micros());
+        let mut baseline = None;
+        for (number, caller) in callers.iter().enumerate() {
+            let own = turns.iter().zip(&answers).filter(|(turn, _)| **turn == (number, request));
+            let (mut series, mut bytes) = (Series::new(), 0_u64);
+            for (_, (time, size)) in own.skip(WARM_UP_ROUNDS) {
+                series.push(*time);
+                bytes = bytes.max(*size);
+            }
+            let median = series.median();
+            let ratio = median.div_duration_f64(*baseline.get_or_insert(median));
+            let (name, micros) = (caller.name, median.as_micros());
+            println!("{title:<18} {name:<32} {micros:>7} µs  {ratio:.2} {bytes:>7} bytes");
         }
     }
     Ok(())
 }
 
-async fn callers(hosts: &Hosts) -> Result<Vec<Caller>> {
-    let (host, api) = (hosts.host("manager1")?, hosts.api("manager1")?);
+/// Returns the callers at the access port.
+async fn add_users(hosts: &Hosts) -> Result<Vec<Caller>> {
+    let (host, api) = (hosts.host(WITH_USERS)?, hosts.api(WITH_USERS)?);
     host.shoal(["access", "open"]).await?;
     host.shoal(["stack", "allow", "shop", "--image", "busybox"]).await?;
     let deployer = |stacks: Vec<String>| json!({ "Role": "deployer", "Stacks": stacks });
@@ -112,6 +129,7 @@ async fn callers(hosts: &Hosts) -> Result<Vec<Caller>> {
         |at| deployer((at * STACKS_PER_GRANT..(at + 1) * STACKS_PER_GRANT).map(stack).collect());
     let logins = [
         ("port: admin", vec![json!({ "Role": "admin" })]),
+        ("port: admin, again", vec![json!({ "Role": "admin" })]),
         ("port: deployer of one stack", vec![deployer(vec!["shop".to_owned()])]),
         ("port: deployer of 1,000 stacks", (0..GRANTS).map(grant).collect()),
     ];
@@ -121,14 +139,7 @@ async fn callers(hosts: &Hosts) -> Result<Vec<Caller>> {
         // Another address makes curl keep another connection.
         let origin = format!("https://127.0.0.{}:{DEFAULT_PORT}", number + 1);
         let login = format!("insecure\nheader = \"Authorization: Bearer {token}\"");
-        callers.push(Caller { name, baseline: 0, origin, login });
-    }
-    let baseline = callers.len();
-    for (name, host) in
-        [("socket: no users", "manager2"), ("socket: 1,000 users, audit", "manager1")]
-    {
-        let login = format!("unix-socket = {:?}", hosts.host(host)?.socket());
-        callers.push(Caller { name, baseline, origin: format!("http://{host}"), login });
+        callers.push(Caller { name, origin, login });
     }
     Ok(callers)
 }
@@ -149,12 +160,12 @@ fn service(name: &str) -> Value {
     })
 }
 
-/// Sends each request as its caller, and returns the times that they took.
+/// Sends each request as its caller, and returns the time and the bytes of each answer.
 async fn send(
-    hosts: &Hosts,
+    host: &Host,
     callers: &[Caller],
     turns: &[(usize, usize)],
-) -> Result<Vec<Duration>> {
+) -> Result<Vec<(Duration, u64)>> {
     let body = service("shop_new").to_string();
     let mut calls = Vec::new();
     for (caller, request) in turns {
@@ -162,20 +173,20 @@ async fn send(
             (&callers[*caller], REQUESTS[*request]);
         let mut call =
             format!("url = \"{origin}{path}\"\nrequest = {method}\n{login}\nnoproxy = \"*\"\n");
-        call += "output = /dev/null\nwrite-out = \"%{http_code} %{time_total}\\n\"\n";
+        call += "output = /dev/null\nwrite-out = \"%{http_code} %{time_total} %{size_download}\\n\"\n";
         if method == "POST" {
             writeln!(call, "header = \"Content-Type: application/json\"\ndata = {body:?}")?;
         }
         calls.push(call);
     }
-    let host = hosts.host("manager1")?;
     let config = host.dir.join("requests.curl");
     std::fs::write(&config, calls.join("next\n"))?;
     let output = host.run(["curl", "-sS", "--config", &config.display().to_string()]).await?;
-    let time = |line: &str| {
-        let (status, seconds) = line.split_once(' ').context("curl has printed no time")?;
+    let read = |line: &str| {
+        let (status, rest) = line.split_once(' ').context("curl has printed no time")?;
+        let (seconds, bytes) = rest.split_once(' ').context("curl has printed no size")?;
         ensure!(status.starts_with('2'), "a request has the status {status}");
-        Ok(Duration::from_secs_f64(seconds.parse()?))
+        Ok((Duration::from_secs_f64(seconds.parse()?), bytes.parse()?))
     };
-    output.lines().map(time).collect()
+    output.lines().map(read).collect()
 }
