@@ -15,7 +15,7 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::{
     Labels, RecordedStack, Secret, Service, ServiceId, ServiceSpec, TaskId, history,
 };
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 impl<'a> Sight<'a> {
     /// Checks that the caller may change and enter the objects of a stack, and returns its name.
@@ -32,6 +32,10 @@ impl<'a> Sight<'a> {
 
     /// As [`Self::open`], for the stack that the labels of a new object ask for.
     fn open_asked<'s>(self, kind: &str, labels: &'s Labels) -> Result<&'s str, Failure> {
+        self.open(Some(self.asked(kind, labels)?))
+    }
+
+    fn asked<'s>(self, kind: &str, labels: &'s Labels) -> Result<&'s str, Failure> {
         self.require_anywhere(Role::Deployer)?;
         let Some(stack) = RecordedStack::asked_by(labels) else {
             let message = format!(
@@ -41,7 +45,7 @@ impl<'a> Sight<'a> {
             return Err(Failure::new(ErrorCode::PermissionDenied, message));
         };
         self.require(Role::Deployer, Some(stack))?;
-        self.open(Some(stack))
+        Ok(stack)
     }
 
     /// Holds the specs that `list` names to what a deployer of the stack may set.
@@ -54,19 +58,58 @@ impl<'a> Sight<'a> {
         list(&mut check);
         check.finish()
     }
+}
 
-    /// The stack of the service that gets this spec by its name, whether it exists or not.
-    fn stack_for_spec(self, spec: &'a ServiceSpec) -> Result<&'a str, Failure> {
-        match self.state.service_by_name(&spec.name) {
-            Some(stored) if self.sees(stored.stack()) => self.open(stored.stack()),
-            Some(_) => {
-                let stack = self.open_asked("service", &spec.labels)?;
-                // A spec that would be refused anyway must not tell whether its name is taken.
-                self.check(stack, |check| check.service(spec))?;
-                Err(name_taken("service", &spec.name))
+/// One check for each stack of a request with many objects, so that a stack is opened once and not for each of them.
+struct Checks<'a> {
+    sight: Sight<'a>,
+    by_stack: BTreeMap<&'a str, Check<'a>>,
+}
+
+impl<'a> Checks<'a> {
+    const fn new(sight: Sight<'a>) -> Self {
+        Self { sight, by_stack: BTreeMap::new() }
+    }
+
+    /// As [`Sight::open`], and also returns the check of the stack.
+    fn open(&mut self, stack: Option<&'a str>) -> Result<(&'a str, &mut Check<'a>), Failure> {
+        let sight = self.sight;
+        let stack = sight.deployed(stack)?;
+        let check = match self.by_stack.entry(stack) {
+            Entry::Occupied(opened) => opened.into_mut(),
+            Entry::Vacant(new) => {
+                sight.open(Some(stack))?;
+                new.insert(Check::new(sight.state, sight.access, stack))
             }
-            None => self.open_asked("service", &spec.labels),
+        };
+        Ok((stack, check))
+    }
+
+    fn open_services(&mut self, ids: &[ServiceId]) -> Result<(), Failure> {
+        let sight = self.sight;
+        ids.iter().try_for_each(|id| self.open(sight.service(*id)?.stack()).map(drop))
+    }
+
+    /// Checks a spec for the service of its name, whether that exists or not. Returns the stack of that service.
+    fn service(&mut self, spec: &'a ServiceSpec) -> Result<&'a str, Failure> {
+        let sight = self.sight;
+        let holder = sight.state.service_by_name(&spec.name).map(|stored| stored.stack());
+        let visible = holder.filter(|stack| sight.sees(*stack));
+        let (stack, check) = self.open(match visible {
+            Some(stack) => stack,
+            None => Some(sight.asked("service", &spec.labels)?),
+        })?;
+        if holder.is_some() && visible.is_none() {
+            // A spec that would be refused anyway must not tell whether its name is taken.
+            sight.check(stack, |check| check.service(spec))?;
+            return Err(name_taken("service", &spec.name));
         }
+        check.service(spec);
+        Ok(stack)
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        self.by_stack.into_values().try_for_each(Check::finish)
     }
 }
 
@@ -77,7 +120,9 @@ pub(super) fn create_service(sight: Sight<'_>, request: &CreateService) -> Resul
 }
 
 pub(super) fn review_service(sight: Sight<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
-    sight.check(sight.stack_for_spec(spec)?, |check| check.service(spec))
+    let mut checks = Checks::new(sight);
+    checks.service(spec)?;
+    checks.finish()
 }
 
 pub(super) fn update_service(sight: Sight<'_>, request: &UpdateService) -> Result<(), Failure> {
@@ -130,7 +175,7 @@ pub(super) fn rebalance(sight: Sight<'_>, ids: &[ServiceId]) -> Result<(), Failu
     if ids.is_empty() {
         return Err(needs_admin("no service is named"));
     }
-    ids.iter().try_for_each(|id| open_service(sight, *id))
+    Checks::new(sight).open_services(ids)
 }
 
 /// A task may be older than its service's spec, so its own spec counts too.
@@ -188,35 +233,35 @@ pub(crate) fn refuse_shared_secret(state: &State, secret: &Secret) -> Result<(),
 pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failure> {
     let PlanChanges { remove, networks, secrets, services, roll_back, roll_back_to } = request;
     sight.require_anywhere(Role::Deployer)?;
-    remove.iter().try_for_each(|id| open_service(sight, *id))?;
+    // The services may name the networks and the secrets of the same plan.
+    let mut checks = Checks::new(sight);
+    checks.open_services(remove)?;
     for id in roll_back {
         let stored = sight.service(*id)?;
         let wanted = match roll_back_to {
             Some(number) => revived(stored, *number),
             None => stored.previous_spec.as_deref().cloned(),
         };
-        change_service(sight, stored, wanted.as_ref())?;
+        let (_, check) = checks.open(stored.stack())?;
+        wanted.iter().for_each(|spec| check.service(spec));
     }
-    // The services may name the networks and the secrets of the same plan, so each stack has one check.
-    let mut checks = BTreeMap::new();
-    let Sight { state, access } = sight;
+    let state = sight.state;
     for new in networks {
-        let stack = sight.open_asked("network", &new.spec.labels)?;
+        let (stack, check) = checks.open(Some(sight.asked("network", &new.spec.labels)?))?;
         check_id(state.network(new.id).map(|stored| stored.stack()), stack, new.id)?;
-        let check = checks.entry(stack).or_insert_with(|| Check::new(state, access, stack));
         check.network(new.id, &new.spec);
     }
     for new in secrets {
-        let stack = sight.open_asked(new.spec.kind.as_str(), &new.spec.labels)?;
+        let asked = sight.asked(new.spec.kind.as_str(), &new.spec.labels)?;
+        let (stack, check) = checks.open(Some(asked))?;
         check_id(state.secret(new.id).map(|stored| stored.stack()), stack, new.id)?;
-        checks.entry(stack).or_insert_with(|| Check::new(state, access, stack)).secret(&new.spec);
+        check.secret(&new.spec);
     }
     for new in services {
-        let stack = sight.stack_for_spec(&new.spec)?;
+        let stack = checks.service(&new.spec)?;
         check_id(state.service(new.id).map(|stored| stored.stack()), stack, new.id)?;
-        checks.entry(stack).or_insert_with(|| Check::new(state, access, stack)).service(&new.spec);
     }
-    checks.into_values().try_for_each(Check::finish)
+    checks.finish()
 }
 
 /// A handler takes an object that has the caller's id for the result of an earlier attempt. `holder` is the stack of that

@@ -165,6 +165,24 @@ async fn a_request_is_admitted_again_in_a_newer_state_and_writes_only_to_its_sta
 }
 
 #[tokio::test]
+async fn no_part_of_a_plan_gets_past_the_lock_of_its_stack() {
+    let world = with_stacks(&[SHOP]).await;
+    world.ask(update(&world, WEB, |spec| spec.task.container.privileged = true)).await.unwrap();
+    let empty = PlanChanges::default;
+    for plan in [
+        PlanChanges { remove: vec![WEB], ..empty() },
+        PlanChanges { roll_back: vec![WEB], ..empty() },
+        PlanChanges { networks: vec![SHOP.network(7, "new")], ..empty() },
+        PlanChanges { secrets: vec![SHOP.secret(7, SecretKind::Config, "new")], ..empty() },
+        PlanChanges { services: vec![SHOP.service(7, "new")], ..empty() },
+        PlanChanges { services: vec![SHOP.service(SHOP.bits, "web")], ..empty() },
+    ] {
+        let refusal = send(&world, "dan", plan.into()).await.unwrap_err();
+        assert!(refusal.message.contains("only admins can change or enter"), "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn a_task_that_is_older_than_its_services_spec_is_entered_by_its_own() {
     let world = with_stacks(&[SHOP]).await;
     let state = world.store.view();
