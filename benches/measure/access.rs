@@ -173,7 +173,8 @@ async fn send(
             (&callers[*caller], REQUESTS[*request]);
         let mut call =
             format!("url = \"{origin}{path}\"\nrequest = {method}\n{login}\nnoproxy = \"*\"\n");
-        call += "output = /dev/null\nwrite-out = \"%{http_code} %{time_total} %{size_download}\\n\"\n";
+        call +=
+            "output = /dev/null\nwrite-out = \"%{http_code} %{time_total} %{size_download}\\n\"\n";
         if method == "POST" {
             writeln!(call, "header = \"Content-Type: application/json\"\ndata = {body:?}")?;
         }

@@ -86,7 +86,7 @@ fn judge<'a>(
 
 /// Whether a service of the stack runs exactly this, or can roll back to it.
 fn is_in_use(state: &State, stack: &str, image: &str) -> bool {
-    let own = state.services().filter(|service| service.stack() == Some(stack));
+    let own = state.services_of_stack(stack).into_iter();
     let mut specs = own.flat_map(|service| service.specs());
     specs.any(|spec| spec.task.container.images().any(|used| used == image))
 }

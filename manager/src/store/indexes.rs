@@ -76,6 +76,10 @@ pub(super) struct Indexes {
     pub(super) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
     /// Services that name a network or have a virtual address in it.
     pub(super) services_by_network: OrdSet<(NetworkId, ServiceId)>,
+    /// This and the next also have the services that are being removed.
+    pub(super) services_by_stack: OrdSet<(String, ServiceId)>,
+    /// By their names in lower case.
+    pub(super) services_by_dns_name: OrdSet<(String, ServiceId)>,
     /// The name that an affinity names, and the service that declares it.
     pub(super) affinities: OrdSet<(String, ServiceId)>,
     pub(super) services_global: OrdSet<ServiceId>,

@@ -238,6 +238,21 @@ impl State {
         self.tables.services.by_name(Name::in_cluster(name))
     }
 
+    /// The services of a stack by id, also those that are being removed.
+    pub(crate) fn services_of_stack(&self, stack: &str) -> Vec<&Service> {
+        self.services_at(&self.indexes.services_by_stack, stack.to_owned())
+    }
+
+    /// The services that have this name in any case, also those that are being removed.
+    pub(crate) fn services_by_dns_name(&self, name: &str) -> Vec<&Service> {
+        self.services_at(&self.indexes.services_by_dns_name, name.to_ascii_lowercase())
+    }
+
+    fn services_at(&self, index: &OrdSet<(String, ServiceId)>, key: String) -> Vec<&Service> {
+        let entries = index.range((key.clone(), ServiceId::MIN)..=(key, ServiceId::MAX));
+        entries.filter_map(|(_, id)| self.service(*id)).map(|found| &**found).collect()
+    }
+
     /// All one-off tasks.
     pub(crate) fn one_offs(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.indexes.one_offs.iter().filter_map(|(_, task)| self.task(*task))

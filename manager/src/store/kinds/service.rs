@@ -28,6 +28,10 @@ impl Indexed for Service {
         for vip in &self.vips {
             indexes.vips.insert((vip.network_id, vip.ipv4), self.id);
         }
+        indexes.services_by_dns_name.insert((self.spec.name.to_ascii_lowercase(), self.id));
+        if let Some(stack) = self.stack() {
+            indexes.services_by_stack.insert((stack.to_owned(), self.id));
+        }
         if self.pending_delete {
             indexes.services_removed.insert(self.id);
             return;
@@ -50,6 +54,10 @@ impl Indexed for Service {
         for vip in &self.vips {
             indexes.vips.remove(&(vip.network_id, vip.ipv4));
         }
+        indexes.services_by_dns_name.remove(&(self.spec.name.to_ascii_lowercase(), self.id));
+        if let Some(stack) = self.stack() {
+            indexes.services_by_stack.remove(&(stack.to_owned(), self.id));
+        }
         if self.pending_delete {
             indexes.services_removed.remove(&self.id);
             return;
@@ -65,6 +73,8 @@ impl Indexed for Service {
 
     fn indexed_like(&self, before: &Self) -> bool {
         self.pending_delete == before.pending_delete
+            && self.spec.name == before.spec.name
+            && self.stack() == before.stack()
             && self.spec.task.networks == before.spec.task.networks
             && self.spec.task.local_networks == before.spec.task.local_networks
             && routes::is_indexed_alike(self, before)

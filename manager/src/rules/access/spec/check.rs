@@ -9,7 +9,6 @@ use shoal_model::error::printable;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Labels, NetworkId, Service, is_named_after};
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -49,7 +48,7 @@ pub(crate) struct Check<'a> {
     pub(super) place: String,
     pub(super) subject: String,
     pub(super) refusals: Vec<String>,
-    neighbours: OnceCell<Neighbours<'a>>,
+    pub(super) neighbours: Neighbours<'a>,
 }
 
 impl<'a> Check<'a> {
@@ -75,7 +74,7 @@ impl<'a> Check<'a> {
             place: String::new(),
             subject: String::new(),
             refusals: Vec::new(),
-            neighbours: OnceCell::new(),
+            neighbours: Neighbours::new(state, stack),
         }
     }
 
@@ -160,14 +159,9 @@ impl<'a> Check<'a> {
         found.filter(|service| self.is_own(service.stack()))
     }
 
-    pub(super) fn neighbours(&self) -> &Neighbours<'a> {
-        let is_foreign = |service: &Service| self.is_foreign(service.stack());
-        self.neighbours.get_or_init(|| Neighbours::of(self.state, self.stack, is_foreign))
-    }
-
     /// Whether a new object of the stack may have this name.
     pub(super) fn is_own_name(&self, name: &str) -> bool {
-        is_named_after(name, self.stack) && !self.neighbours().is_of_longer_stack(name)
+        is_named_after(name, self.stack) && !self.neighbours.is_of_longer_stack(name)
     }
 
     /// Whether the name leads to an object of the stack, now or once that is created. `holder` has the stack of the

@@ -2,11 +2,11 @@
 
 use super::check::Check;
 use crate::rules::images;
+use shoal_model::ContainerSpec;
 use shoal_model::container::{CAPABILITIES, Capability, sysctl_path};
 use shoal_model::mount::ImageMount;
 use shoal_model::one_off::{OneOffSpec, VolumeAccess};
 use shoal_model::spec::{DnsConfig, Healthcheck, LogDriver, Ulimit};
-use shoal_model::{ContainerSpec, Labels};
 
 /// Every container has these. A file may drop all capabilities, and add some of them again.
 const DEFAULT_CAPABILITIES: [&str; 14] = [
@@ -101,8 +101,8 @@ impl Check<'_> {
         | VolumeAccess::None) = volumes;
     }
 
-    /// `has` are the labels that the containers of `service` have now.
-    pub(super) fn container(&mut self, spec: &ContainerSpec, service: &str, has: Option<&Labels>) {
+    /// Checks the containers of `service`.
+    pub(super) fn container(&mut self, spec: &ContainerSpec, service: &str) {
         let ContainerSpec {
             image,
             labels,
@@ -144,7 +144,10 @@ impl Check<'_> {
         for ImageMount { image, target: _, read_only: _, subpath: _ } in image_mounts {
             self.image("Mounts", image);
         }
-        self.labels("ContainerSpec.Labels", labels, has, &[]);
+        if !self.is_stored() {
+            let has = self.own_service(service).map(|own| &own.spec.task.container.labels);
+            self.labels("ContainerSpec.Labels", labels, has, &[]);
+        }
         mounts.iter().for_each(|mount| self.mount(mount, service));
         secrets.iter().for_each(|used| self.secret_ref(used));
         inside_only(healthcheck.as_ref(), dns);

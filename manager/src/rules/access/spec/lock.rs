@@ -33,7 +33,7 @@ pub(crate) fn enterable(state: &State, stack: &str, task: &Task) -> Result<(), F
 
 fn add_stack(check: &mut Check<'_>) {
     let (state, stack) = (check.state, check.stack);
-    for service in state.services().filter(|service| service.stack() == Some(stack)) {
+    for service in state.services_of_stack(stack) {
         add_service(check, service);
     }
     let Some(deployed) = state.stack_by_name(stack) else { return };

@@ -1,14 +1,16 @@
 //! Networks, and the names that a service answers to in them.
 
 use super::check::Check;
-use super::neighbours::with_service_name;
+use super::neighbours::{attachments, with_service_name};
 use ipnet::IpNet;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::cluster::DEFAULT_ADDRESS_POOL;
 use shoal_model::network::{IpamConfig, LocalAttachment, NetworkAttachment};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::StackNetwork;
-use shoal_model::{Labels, Network, NetworkId, NetworkSpec, ServiceSpec, TaskSpec};
+use shoal_model::{Labels, Network, NetworkId, NetworkSpec, Service, ServiceSpec, TaskSpec};
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
 const FIELD: &str = "Networks";
 
@@ -86,8 +88,8 @@ impl Check<'_> {
             let network =
                 declared.and_then(|name| state.network_by_name(name)).or(state.network(id));
             let shared = network.map(|network| &**network).filter(|network| {
-                let has_others = !self.is_own(network.stack())
-                    || self.neighbours().names_in.contains_key(&network.id);
+                let has_others =
+                    !self.is_own(network.stack()) || !self.foreign_names(network.id).is_empty();
                 has_others && self.may_use_network(&network.spec.name)
             });
             let held = stored.zip(network).and_then(|(task, network)| {
@@ -120,10 +122,11 @@ impl Check<'_> {
         let short = service.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_'));
         let is_own = name == service || Some(name) == short || self.is_own_name(name);
         let lower = name.to_ascii_lowercase();
-        let neighbours = self.neighbours();
-        let taken = shared.and_then(|network| neighbours.names_in.get(&network.id));
-        let is_taken = taken.is_some_and(|taken| taken.contains(&lower))
-            || (name.contains('_') && neighbours.services.contains(&lower));
+        let is_foreign = |other: &Service| self.is_foreign(other.stack());
+        let is_taken = shared
+            .is_some_and(|network| self.foreign_names(network.id).contains(&lower))
+            || (name.contains('_')
+                && self.state.services_by_dns_name(name).into_iter().any(is_foreign));
         let problem = if name.contains(['.', '{']) {
             format!("`{name}` could stand for a host elsewhere: use no dot and no placeholder")
         } else if !is_own && (shared.is_some() || name.contains('_')) {
@@ -136,6 +139,11 @@ impl Check<'_> {
             return;
         };
         self.refuse(field, problem);
+    }
+
+    /// The names in lower case that are answered in a network by services which the caller can't deploy.
+    fn foreign_names(&self, id: NetworkId) -> Rc<BTreeSet<String>> {
+        self.neighbours.names_in(id, |service| self.is_foreign(service.stack()))
     }
 
     /// A deployment finds a network by the first declaration of its id.
@@ -245,9 +253,4 @@ impl Check<'_> {
         (is_overlay && self.is_own_object(name, stored.map(|stored| stored.stack())))
             || self.allowed.contains(&&Allowed::Network(name.to_owned()))
     }
-}
-
-fn attachments(task: &TaskSpec) -> impl Iterator<Item = (NetworkId, &Vec<String>)> {
-    let overlays = task.networks.iter().map(|network| (network.network_id, &network.aliases));
-    overlays.chain(task.local_networks.iter().map(|network| (network.network_id, &network.aliases)))
 }

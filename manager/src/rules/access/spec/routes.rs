@@ -68,7 +68,7 @@ impl Check<'_> {
             |&(_, name, value): &(bool, &str, &str)| (name, value) == ("traefik.enable", "false");
         let is_kept =
             self.own_service(&spec.name).is_some_and(|own| labels_for_traefik(&own.spec) == wanted);
-        let is_refused = !wanted.iter().all(is_off) && !is_kept && !self.is_stored();
+        let is_refused = !wanted.iter().all(is_off) && !is_kept;
         let what = "add or change Traefik's labels: use a route";
         self.admins_only(is_refused, "Labels", what);
     }

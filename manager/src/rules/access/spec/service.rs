@@ -47,11 +47,14 @@ impl Check<'_> {
         } = spec;
         own_tasks_only(autoscale.as_ref(), [update, rollback]);
         self.begin("service", name);
-        self.name(name, self.state.service_by_name(name).map(|stored| stored.stack()));
-        self.stack_label(labels);
-        let has = self.own_service(name).map(|own| &own.spec.labels);
-        self.labels("Labels", labels, has, &[IMAGE_LABEL]);
-        self.traefik_labels(spec);
+        // Each change of a stack checks all of its stored services, so those look up nothing that can't lock it.
+        if !self.is_stored() {
+            self.name(name, self.state.service_by_name(name).map(|stored| stored.stack()));
+            self.stack_label(labels);
+            let has = self.own_service(name).map(|own| &own.spec.labels);
+            self.labels("Labels", labels, has, &[IMAGE_LABEL]);
+            self.traefik_labels(spec);
+        }
         self.task(task, name);
         self.names_in_networks(spec);
         self.registry_auth(spec);
@@ -87,8 +90,7 @@ impl Check<'_> {
             restart: RestartPolicy { condition: _, delay_ns: _, max_attempts: _, window_ns: _ },
             force_update: _,
         } = task;
-        let has = self.own_service(service).map(|own| &own.spec.task.container.labels);
-        self.container(container, service, has);
+        self.container(container, service);
         self.task_networks(task);
         log_driver.iter().for_each(|driver| self.log_driver(driver));
         let what = "reserve generic resources, which can bring devices along";
@@ -98,7 +100,8 @@ impl Check<'_> {
 
     /// A service keeps the credentials that it has, which may be an admin's.
     fn registry_auth(&mut self, spec: &ServiceSpec) {
-        if let Some(own) = self.own_service(&spec.name).filter(|_| !self.is_stored())
+        if !self.is_stored()
+            && let Some(own) = self.own_service(&spec.name)
             && let Err(why) = images::check_credentials(&own.spec, spec)
         {
             self.refuse("Image", why);

@@ -69,7 +69,7 @@ impl Check<'_> {
         let is_adopted = || {
             let mut namesakes = self.state.volumes().filter(|volume| volume.name == name);
             self.allowed.contains(&&Allowed::Volume(name.to_owned()))
-                && self.neighbours().own_volumes.contains(name)
+                && self.neighbours.volumes().own.contains(name)
                 && namesakes.all(|volume| self.is_own(volume.stack()))
         };
         if !self.is_own_volume(name) && !is_adopted() {
@@ -79,14 +79,14 @@ impl Check<'_> {
 
     /// Whether every volume that the name can stand for is a plain one of the stack.
     fn is_own_volume(&self, name: &str) -> bool {
-        let neighbours = self.neighbours();
+        let neighbours = &self.neighbours;
         if let Some((start, _)) = name.split_once("{{") {
             return is_named_after(start, self.stack) && !neighbours.has_foreign_volume_from(start);
         }
         let is_free = || self.is_own_name(name) && !neighbours.is_mounted(name);
         is_named_after(name, self.stack)
-            && !neighbours.closed_volumes.contains(name)
-            && (neighbours.own_volumes.contains(name) || is_free())
+            && !neighbours.volumes().closed.contains(name)
+            && (neighbours.volumes().own.contains(name) || is_free())
     }
 
     fn volume_problem(&self, name: &str) -> String {
@@ -133,7 +133,7 @@ impl Check<'_> {
         // The commands run in any task that mounts the volume.
         let has_command = before.is_some() || after.is_some() || verify.is_some();
         let what = "give commands to the backups of a volume that another stack mounts too";
-        self.admins_only(has_command && self.neighbours().is_mounted(volume), "Backup", what);
+        self.admins_only(has_command && self.neighbours.is_mounted(volume), "Backup", what);
     }
 
     /// A node's daemon writes to the location as root, or connects to it with the secret.

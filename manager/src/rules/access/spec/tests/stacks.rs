@@ -225,6 +225,10 @@ fn no_name_lies_in_wait_in_a_network_that_is_not_shared_yet() {
         spec.name = "shop_bank_db".to_owned();
         spec.task.networks[0].aliases = vec!["bank_db".to_owned()];
     });
+    fixture.refuses("answers to `Bank_DB`", |spec| {
+        spec.name = "shop_Bank_DB".to_owned();
+        spec.task.networks[0].aliases = vec!["Bank_DB".to_owned()];
+    });
     fixture.passes(|spec| spec.task.networks[0].aliases.push("db".to_owned()));
     fixture.passes(|spec| spec.task.container.hostname = "web-{{.Task.Slot}}".to_owned());
 }
