@@ -266,7 +266,7 @@ pub trait AuditOps: Send + Sync + 'static {
     /// The name of the identity that has this credential, even if it has expired.
     fn owner(&self, digest: &CredentialDigest) -> Option<String>;
 
-    /// The stack of the service, network, volume, secret, config or stack with this name, or of that service's task. The outer
-    /// `None` is for a name that nothing has.
+    /// The stack of the service, network, volume, secret, config or stack with this name or whole id, or of that service's
+    /// task. The outer `None` is for a name that nothing has.
     fn stack_of(&self, name: &str) -> Option<Option<String>>;
 }

@@ -90,6 +90,11 @@ impl AuditOps for Audit {
         let state = self.view()?;
         let service = name.split_once('.').map_or(name, |(service, _)| service);
         let stacks = [
+            name.parse().ok().and_then(|id| state.service(id)).map(|service| service.stack()),
+            name.parse().ok().and_then(|id| state.task(id)).map(|task| task.stack()),
+            name.parse().ok().and_then(|id| state.network(id)).map(|network| network.stack()),
+            name.parse().ok().and_then(|id| state.volume(id)).map(|volume| volume.stack()),
+            name.parse().ok().and_then(|id| state.secret(id)).map(|secret| secret.stack()),
             state.service_by_name(service).map(|service| service.stack()),
             state.network_by_name(name).map(|network| network.stack()),
             state.volumes().find(|volume| volume.name == name).map(|volume| volume.stack()),

@@ -14,3 +14,4 @@ pub(crate) mod table;
 mod tls_relay;
 pub(crate) mod tunnel;
 pub(crate) mod v1;
+mod way_out;

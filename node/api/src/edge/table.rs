@@ -2,11 +2,13 @@
 //!
 //! A handler can be reached only through a [`Route`], and every constructor of one takes its [`Needs`]: a permission, and who may use it.
 
+use super::way_out;
 use crate::audit::{self, Action};
 use crate::caller::{Needs, Permission};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
@@ -176,7 +178,12 @@ async fn check(
 ) -> ApiResult {
     let api = request.extensions_mut().remove::<Api>();
     let api = api.ok_or_else(|| ApiError::internal("the request has no caller"))?;
-    let refusal = admit(&api, needs, is_secret, &request).err();
+    let mut refusal = admit(&api, needs, is_secret, &request).err();
+    if refusal.is_some() {
+        let (mut head, body) = request.into_parts();
+        refusal = way_out::refusal(&api, needs.audience, &mut head, body).await.or(refusal);
+        request = Request::from_parts(head, Body::empty());
+    }
     audit::recorded(api, (&action, refusal), request, &*answer).await
 }
 

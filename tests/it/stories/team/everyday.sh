@@ -84,10 +84,21 @@ shows shop_web events --stack shop --since 1h --until 0s
 shows shop_web top --no-stream
 soon shows shop_web usage --stack shop
 
-refused "--role deployer --stack" vera svc exec shop_web true
-refused "--role deployer --stack" vera svc scale shop_web=1
+# A refusal names the stack, or else the command that the caller can use.
+for words in 'svc exec shop_web true' 'svc scale shop_web=1' 'stack diff shop' 'stack build-log shop' 'stack rollback shop' \
+    'stack deploy --plan -c compose.yaml shop' 'secret rm shop_more' 'volume rm --cluster shop_data' \
+    'network create -d overlay --label com.docker.stack.namespace=shop shop_other'; do
+    # shellcheck disable=SC2086 # Several words.
+    refused '--role deployer --stack shop`' vera $words
+done
+for name in bank_web nothing "$(docker service inspect -f '{{.ID}}' bank_web)"; do
+    has '--stack STACK' as vera api "/services/$name" -X DELETE
+done
 refused 'not found' dan svc exec bank_web true
-refused "--role admin" dan ps
+refused 'denied: use `shoal stack ps`' dan ps
+refused 'denied: use `shoal stack ps`' as dan docker ps
+refused 'denied: use `shoal svc logs`' vera logs shop_web
+refused '`shoal svc exec`' dan exec shop_web id
 
 # Events that are followed: the one of the other stack comes first, so it would be there by the time of the second.
 vera events --since 1h >followed & following=$!

@@ -41,6 +41,28 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     if let Some(text) = &args.promote_after {
         set_promotion(&mut loaded.stack, text)?;
     }
+    match carry_out(client, args, loaded, options).await {
+        Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => {
+            Err(missing_role(client, &name).await.unwrap_or(error))
+        }
+        outcome => outcome,
+    }
+}
+
+/// The daemon's refusal, if the user is no deployer of the stack. The questions about images name no stack, so their
+/// refusals can't say which grant is missing.
+async fn missing_role(client: &Client, stack: &str) -> Option<CliError> {
+    let answer = client.v1(&CONTENT, &[stack]).query(&ContentQuery { version: 1 }).send().await;
+    answer.err().filter(|error| error.code() == Some(ErrorCode::PermissionDenied))
+}
+
+async fn carry_out(
+    client: &Client,
+    args: &DeployArgs,
+    mut loaded: Loaded,
+    options: DeployOptions,
+) -> Result<()> {
+    let name = loaded.stack.name.clone();
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile is not overwritten.
     let (before, present, due) = tokio::try_join!(

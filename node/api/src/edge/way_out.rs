@@ -1,0 +1,145 @@
+//! Words the refusal of a caller whose role is too low for a route. Nothing here decides whether a request is refused.
+//!
+//! The route table knows only that a role is lacking in every stack. The way out is more exact: another command, or a
+//! grant for the stack that the request is about. It never tells a hidden object from an unknown one.
+
+use crate::caller::Audience;
+use crate::error::ApiError;
+use crate::request::BODY_BYTES_MAX;
+use crate::state::Api;
+use axum::body::{Body, to_bytes};
+use axum::extract::{FromRequestParts as _, RawPathParams};
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use serde_json::Value;
+use shoal_model::access::{Access, Role, StackPattern};
+use shoal_model::netstate::STACK_LABEL;
+use shoal_wire::v1::PREFIX;
+use std::time::Duration;
+
+/// A refusal does not wait longer for the body of its request.
+const BODY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The better words for the refusal, if there are any.
+pub(super) async fn refusal(
+    api: &Api,
+    audience: Audience,
+    head: &mut Parts,
+    body: Body,
+) -> Option<ApiError> {
+    let access = &api.caller.access;
+    let Audience::Role(role) = audience else { return None };
+    let missing = access.require_anywhere(role).err().filter(|_| !api.caller.is_stranger())?;
+    let message = match role {
+        Role::Admin => {
+            let commands = other_commands(access, head.uri.path())?;
+            format!(
+                "permission denied: use {commands} instead. For what belongs to one machine, {}",
+                missing.reason()
+            )
+        }
+        Role::Viewer | Role::Deployer => {
+            let stack = named_stack(api, head, body).await.filter(|name| is_stack_name(name))?;
+            access.require(role, Some(&stack)).err()?.to_string()
+        }
+    };
+    Some(ApiError::new(StatusCode::FORBIDDEN, message))
+}
+
+/// The commands that do for the caller's stacks what a route of the engine does for one machine.
+fn other_commands(access: &Access, path: &str) -> Option<String> {
+    use Role::{Deployer, Viewer};
+    let segments: Vec<_> = path.split('/').skip(1).collect();
+    let commands: &[(Role, &str)] = match segments[..] {
+        ["containers", "json"] => &[(Viewer, "stack ps"), (Viewer, "svc ps")],
+        ["containers", "create"] => &[(Deployer, "svc run"), (Deployer, "stack deploy")],
+        ["containers", _, "logs" | "attach", ..] => &[(Viewer, "svc logs")],
+        ["containers", _, "exec"] | ["exec", ..] => &[(Deployer, "svc exec")],
+        ["containers", _, "archive"] => &[(Deployer, "svc cp")],
+        ["containers", _, "stats" | "top"] => &[(Viewer, "top")],
+        ["containers", _, "restart"] => &[(Deployer, "svc update --force")],
+        ["containers", _, "start" | "stop" | "kill"] => &[(Deployer, "svc scale")],
+        // Clients inspect a container before they read its logs or enter it.
+        ["containers", _, "json"] => {
+            &[(Viewer, "svc logs"), (Deployer, "svc exec"), (Viewer, "svc inspect")]
+        }
+        ["containers", ..] => &[(Viewer, "stack ps")],
+        ["volumes"] => &[(Viewer, "volume ls")],
+        _ => &[],
+    };
+    let usable = commands.iter().filter(|(role, _)| access.highest_role() >= Some(*role));
+    let usable: Vec<_> = usable.map(|(_, words)| format!("`shoal {words}`")).collect();
+    (!usable.is_empty()).then(|| usable.join(" or "))
+}
+
+/// The stack that the request names itself, or that of the object which it names, if the caller sees that.
+async fn named_stack(api: &Api, head: &mut Parts, body: Body) -> Option<String> {
+    let query = |wanted: &str| {
+        let mut pairs = form_urlencoded::parse(head.uri.query()?.as_bytes());
+        pairs.find(|(key, _)| key == wanted).map(|(_, value)| value.into_owned())
+    };
+    let (stack, volume) = (query("stack"), query("volume"));
+    let segments = RawPathParams::from_request_parts(head, &()).await.ok();
+    let name = segments.and_then(|segments| Some(segments.iter().next()?.1.to_owned()));
+    if head.uri.path().strip_prefix(PREFIX).is_some_and(|path| path.starts_with("/stacks/")) {
+        return name;
+    }
+    if stack.is_some() {
+        return stack;
+    }
+    if let Some(name) = name.or(volume) {
+        // A volume may be given as `NAME@NODE`.
+        let stack = api.audit.ops.as_ref()?.stack_of(name.split('@').next()?)??;
+        return api.caller.access.sees(Some(&stack)).then_some(stack);
+    }
+    if !head.headers.get(CONTENT_TYPE)?.as_bytes().starts_with(b"application/json") {
+        return None;
+    }
+    let bytes = tokio::time::timeout(BODY_WAIT_MAX, to_bytes(body, BODY_BYTES_MAX)).await;
+    labelled(&serde_json::from_slice(&bytes.ok()?.ok()?).ok()?).map(str::to_owned)
+}
+
+/// The first stack that a label in the JSON asks for.
+fn labelled(json: &Value) -> Option<&str> {
+    match json {
+        Value::Object(fields) => {
+            let own = fields.get(STACK_LABEL).and_then(Value::as_str);
+            own.or_else(|| fields.values().find_map(labelled))
+        }
+        Value::Array(items) => items.iter().find_map(labelled),
+        _ => None,
+    }
+}
+
+/// An admin will paste the command, so the name must be neither a pattern nor a command of its own.
+fn is_stack_name(text: &str) -> bool {
+    !text.ends_with('*') && text.parse::<StackPattern>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::access::Grant;
+
+    #[test]
+    fn only_commands_that_the_caller_may_use_are_offered() {
+        let offer = |role, path| {
+            let grant = Grant::new(role, vec!["shop".parse().unwrap()]);
+            other_commands(&Access::new("anna", [grant]), path).unwrap_or_default()
+        };
+        assert!(offer(Role::Deployer, "/containers/web/json").contains("`shoal svc exec`"));
+        assert_eq!(
+            offer(Role::Viewer, "/containers/web/json"),
+            "`shoal svc logs` or `shoal svc inspect`"
+        );
+        assert_eq!(offer(Role::Viewer, "/containers/web/exec"), "");
+        assert_eq!(offer(Role::Deployer, "/swarm/unlockkey"), "");
+    }
+
+    #[test]
+    fn a_suggested_grant_is_for_one_stack() {
+        assert!(is_stack_name("shop-pr-1"));
+        assert!(!["*", "shop*", "a;id", ""].into_iter().any(is_stack_name));
+    }
+}
