@@ -10,12 +10,15 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{NetworkView, NodeView, ServiceView, only_match};
 use shoal_model::id::bits_with_prefix;
+use shoal_model::rpc::ErrorCode;
 use shoal_model::{
     Network, NetworkId, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, Volume,
     VolumeId,
 };
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+const SUGGESTIONS_MAX: usize = 3;
 
 impl Handler for FindService {
     async fn handle(self, call: Call<'_>) -> Result<ServiceView, Failure> {
@@ -25,9 +28,32 @@ impl Handler for FindService {
             state
                 .services_within(ids(bits, ServiceId::from_bits))
                 .filter(|service| !service.pending_delete)
-        })?;
+        });
+        let found = found.map_err(|failure| with_full_names(call, &self.0, failure))?;
         Ok(service::view(state, found, call.context.clock.now()))
     }
+}
+
+/// Adds the services that the caller sees and that have the name `short` in the files of their stacks.
+fn with_full_names(call: Call<'_>, short: &str, mut failure: Failure) -> Failure {
+    if failure.error.code != ErrorCode::NotFound {
+        return failure;
+    }
+    let is_meant = |service: &Service| {
+        let rest = service.stack().and_then(|stack| service.spec.name.strip_prefix(stack));
+        rest.and_then(|rest| rest.strip_prefix('_')) == Some(short)
+            && !service.pending_delete
+            && call.access.sees(service.stack())
+    };
+    let meant = call.state.services().filter(|service| is_meant(service));
+    let mut names: Vec<_> = meant.map(|service| format!("`{}`", service.spec.name)).collect();
+    // A stack's name is shorter than those of its previews.
+    names.sort_by(|one, other| (one.len(), one).cmp(&(other.len(), other)));
+    names.truncate(SUGGESTIONS_MAX);
+    if !names.is_empty() {
+        failure.error.message += &format!("; did you mean {}?", names.join(" or "));
+    }
+    failure
 }
 
 impl Handler for FindNode {

@@ -23,11 +23,14 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     let (endpoint, service_id, spec) = match client.get(&["services", name]).json::<Service>().await
     {
         Ok(service) => (&SERVICE_LOGS, service.id, service.spec.task_template),
-        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, message, .. }) => {
             match client.get(&["tasks", name]).json::<Task>().await {
                 Ok(task) => (&TASK_LOGS, task.service_id, task.spec),
                 Err(error) if error.is_not_found() => {
-                    return Err(CliError::Refused(format!("no such task or service: {name}")));
+                    // Docker's words, with the names that the daemon suggests.
+                    let hint = message.strip_prefix(&format!("service {name} not found"));
+                    let hint = hint.unwrap_or_default();
+                    return Err(CliError::Refused(format!("no such task or service: {name}{hint}")));
                 }
                 Err(error) => return Err(error),
             }

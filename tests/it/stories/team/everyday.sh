@@ -95,6 +95,12 @@ for name in bank_web nothing "$(docker service inspect -f '{{.ID}}' bank_web)"; 
     has '--stack STACK' as vera api "/services/$name" -X DELETE
 done
 refused 'not found' dan svc exec bank_web true
+for words in 'logs web' 'ps web' 'inspect web' 'exec web true' 'run web true' 'scale web=1' 'update --force web' 'rm web' \
+    'explain web' 'history web' 'rollback web' 'cp web:/etc/hosts hosts'; do
+    # shellcheck disable=SC2086 # Several words.
+    refused 'did you mean `shop_web`?' dan svc $words
+done
+refused 'did you mean `bank_web` or `shop_web`?' shoal svc logs web
 refused 'denied: use `shoal stack ps`' dan ps
 refused 'denied: use `shoal stack ps`' as dan docker ps
 refused 'denied: use `shoal svc logs`' vera logs shop_web
