@@ -2,7 +2,7 @@
 
 use super::handler::{Call, Handler};
 use crate::netfeed::{Traffic, is_ingress_node};
-use crate::rules::Failure;
+use crate::rules::{Failure, access};
 use crate::rules::task::serves;
 use crate::store::{Route, State};
 use shoal_model::condition::{ConditionKind, Severity, Subject};
@@ -20,6 +20,7 @@ impl Handler for ListRoutes {
         let traffic = call.context.netfeeds.traffic();
         let mut viewer = Viewer {
             state,
+            is_admin: call.access.is_admin(),
             now: call.context.clock.now(),
             node_problems: node_problems(state, &traffic),
             traffic,
@@ -36,6 +37,7 @@ impl Handler for ListRoutes {
 
 struct Viewer<'a> {
     state: &'a State,
+    is_admin: bool,
     now: Timestamp,
     traffic: Traffic,
     node_problems: Vec<String>,
@@ -52,8 +54,12 @@ impl Viewer<'_> {
         let certificate = state
             .certificate_by_name(spec.key.host.as_str())
             .filter(|_| spec.options.tls == RouteTls::Required);
+        let mut certificate = certificate.map(|certificate| certificate.without_keys());
+        if !self.is_admin {
+            certificate = certificate.map(access::certificate);
+        }
         let mut problems = self.node_problems.clone();
-        problems.extend(certificate.and_then(|certificate| certificate.problem(self.now)));
+        problems.extend(certificate.as_ref().and_then(|certificate| certificate.problem(self.now)));
         problems.extend(crate::rules::records::problem(state, spec.key.host.as_str()));
         problems.extend(closed_by.map(ToString::to_string));
         if service.spec.is_scaled_to_zero() && leads_to_tasks(spec) {
@@ -66,7 +72,6 @@ impl Viewer<'_> {
         problems.extend(obstacle(state, service, spec));
         problems.extend(conditions(state, service.id));
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
-        let mut certificate = certificate.map(|certificate| certificate.without_keys());
         if let Some(issued) =
             certificate.as_mut().and_then(|certificate| certificate.issued.as_mut())
         {

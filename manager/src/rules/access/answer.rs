@@ -153,7 +153,7 @@ fn certificates(sight: Sight<'_>, mut all: Vec<Certificate>) -> Vec<Certificate>
     let routes = sight.state.routes().filter(|route| sight.sees(route.service.stack()));
     let hosts: BTreeSet<&str> = routes.map(|route| route.spec.key.host.as_str()).collect();
     all.retain(|certificate| hosts.contains(certificate.name.as_str()));
-    all.redacted()
+    all.into_iter().map(views::certificate).collect()
 }
 
 /// The caller goes on to read the files of a chosen backup, so that must be one of its own stack.

@@ -28,3 +28,4 @@ pub(crate) use objects::{recheck, refuse_shared_secret};
 pub(crate) use sight::Sight;
 pub(crate) use stacks::no_versions;
 pub use texts::censor;
+pub(crate) use views::certificate;

@@ -2,6 +2,7 @@
 
 use super::texts::Censor;
 use shoal_model::access::Role;
+use shoal_model::certificate::Certificate;
 use shoal_model::control::{
     Deployed, Explanation, NetworkView, NodeView, Phase, RouteView, ServicePlan, ServiceProgress,
     ServiceView, StackView,
@@ -81,8 +82,7 @@ impl Censor<'_> {
             return Some(view.redacted());
         }
         self.texts(&mut view.problems);
-        // A certificate's errors quote the cluster's account and its hooks.
-        view.certificate = view.certificate.map(|certificate| certificate.redacted());
+        view.certificate = view.certificate.map(certificate);
         Some(view)
     }
 
@@ -153,6 +153,15 @@ impl Censor<'_> {
             view.progress.iter_mut().for_each(|progress| self.progress(progress));
         }
     }
+}
+
+/// Its errors quote the cluster's account and its hooks, so only admins read them.
+pub(crate) fn certificate(whole: Certificate) -> Certificate {
+    let mut shown = whole.redacted();
+    if let Some(trouble) = &mut shown.trouble {
+        "only an admin can see the reason".clone_into(&mut trouble.message);
+    }
+    shown
 }
 
 /// Labels stay, because constraints name them. What a disk has beyond the records names the volumes of others.

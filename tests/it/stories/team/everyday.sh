@@ -78,6 +78,10 @@ shows shop_data volume inspect shop_data
 shows shop_more secret ls
 shows shop_default network ls
 shows shop.test route ls
+for list in cert route; do
+    soon has 'only an admin can see the reason' dan $list ls
+    lacks 'only an admin' shoal $list ls
+done
 shows worker1 node ls
 shows shop_web events --since 1h --until 0s
 shows shop_web events --stack shop --since 1h --until 0s
