@@ -22,7 +22,9 @@ END
 echo sesame >password
 shoal stack deploy -d -c compose.yaml bank
 open_port
-shoal stack allow 'shop*' --image busybox
+is 'STACKS KIND NAME DETAIL shop* image busybox' shoal stack allow 'shop*' --image busybox
+is 'STACKS KIND NAME DETAIL blog image busybox' shoal stack allow blog --image busybox
+has 'blog: nothing beyond' shoal stack disallow blog --image busybox
 invite dan --role deployer --stack 'shop*' --hostname shop.test
 invite vera --role viewer --stack 'shop*'
 dan() { as dan shoal "$@"; }

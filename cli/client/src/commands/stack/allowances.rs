@@ -1,5 +1,6 @@
 //! `shoal stack allow`, `disallow` and `allowances`.
 
+use super::objects::warn;
 use crate::args::stack::AllowedFlags;
 use crate::client::Client;
 use crate::commands::print;
@@ -9,7 +10,7 @@ use serde_json::json;
 use shoal_model::access::StackPattern;
 use shoal_model::error::escaped;
 use shoal_wire::v1::allowance::{
-    ALLOWANCES, AllowanceChange, Allowed, AllowedKind, CHANGE_ALLOWANCE,
+    ALLOWANCES, Allowance, AllowanceChange, Allowed, AllowedKind, CHANGE_ALLOWANCE,
 };
 
 const COLUMNS: &[Column] =
@@ -33,8 +34,12 @@ pub(super) async fn disallow(client: &Client, stacks: String, flags: AllowedFlag
 pub(super) async fn ls(client: &Client, stack: Option<&str>, format: Option<&str>) -> Result<()> {
     let mut all = client.v1(&ALLOWANCES, &[]).send().await?;
     if let Some(stack) = stack {
-        all.retain(|one| one.stacks.parse::<StackPattern>().is_ok_and(|own| own.matches(stack)));
+        all.retain(|one| covers(one, stack));
     }
+    show(&all, format)
+}
+
+fn show(all: &[Allowance], format: Option<&str>) -> Result<()> {
     let entries = all.iter().flat_map(|one| one.allowed.iter().map(|entry| (&one.stacks, entry)));
     let rows = list::rows(entries.map(|(stacks, entry)| {
         let detail = match (&entry.secret, entry.kind) {
@@ -50,9 +55,26 @@ pub(super) async fn ls(client: &Client, stack: Option<&str>, format: Option<&str
 
 async fn send(client: &Client, change: &AllowanceChange) -> Result<()> {
     for warning in client.v1(&CHANGE_ALLOWANCE, &[]).body(change).send().await?.warnings {
-        eprintln!("WARNING: {}", escaped(&warning));
+        warn(escaped(&warning));
     }
-    print(&format!("{}\n", change.stacks))
+    let mut all = match client.v1(&ALLOWANCES, &[]).send().await {
+        Ok(all) => all,
+        // The change is made, so the command has succeeded.
+        Err(error) => {
+            warn(format!("the change is made, but what is allowed now could not be read: {error}"));
+            return Ok(());
+        }
+    };
+    all.retain(|one| covers(one, &change.stacks));
+    if all.is_empty() {
+        return print(&format!("{}: nothing beyond what every deployer may set\n", change.stacks));
+    }
+    show(&all, None)
+}
+
+/// Whether the allowance holds for all of `stacks`, which is a name or a prefix.
+fn covers(allowance: &Allowance, stacks: &str) -> bool {
+    allowance.stacks.parse::<StackPattern>().is_ok_and(|own| own.matches(stacks))
 }
 
 fn entries(flags: AllowedFlags, backup_secret: Option<&str>) -> Result<Vec<Allowed>> {
