@@ -21,6 +21,9 @@ pub enum CliError {
     /// There is no answer at all.
     #[error("cannot connect to the shoal daemon at {socket}: {cause}\n{}", advice(.socket))]
     Connect { socket: String, cause: String },
+    /// A server answers at the address, but does not prove to be the daemon. It has got no request.
+    #[error("cannot connect to the shoal daemon at {socket}: {cause}")]
+    WrongServer { socket: String, cause: String },
     /// No manager of the context's cluster answers. The text names each, with the reason.
     #[error("{0}")]
     NoManager(String),
@@ -142,6 +145,7 @@ impl CliError {
             Self::Usage(_) => 125,
             Self::Daemon { .. }
             | Self::Connect { .. }
+            | Self::WrongServer { .. }
             | Self::NoManager(_)
             | Self::Denied { .. }
             | Self::Refused(_)

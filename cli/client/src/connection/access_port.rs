@@ -90,9 +90,7 @@ impl ServerCertVerifier for PinnedRoot {
     ) -> Verdict<ServerCertVerified> {
         let is_pinned = |root: &&CertificateDer| hex::encode(Sha256::digest(&root[..])) == self.pin;
         let Some(root) = chain.last().filter(is_pinned) else {
-            let reason = "the server is not the cluster that this login is for; if its root was \
-                          replaced, ask an admin for a new invitation or token";
-            return Err(rustls::Error::General(reason.to_owned()));
+            return Err(rustls::CertificateError::UnknownIssuer.into());
         };
         let mut roots = RootCertStore::empty();
         roots.add(root.clone())?;

@@ -1,6 +1,7 @@
 //! The handle to one daemon: on a unix socket, by TCP with or without TLS, at an access port, or through `ssh`.
 //!
-//! *Invariants:* a request that fails with [`CliError::Connect`] or [`CliError::Denied`] has not reached the daemon.
+//! *Invariants:* a request that fails with [`CliError::Connect`], [`CliError::WrongServer`] or [`CliError::Denied`] has not
+//! reached the daemon.
 //! No request is sent with a [`Limit`] that the daemon has not confirmed on that same connection.
 
 use super::access_port::{PortAccess, TOKEN_VARIABLE};
@@ -208,7 +209,8 @@ impl Dialer {
     /// Sends a request, and waits for the head of its answer without a deadline: `stop -t -1` or a large `cp` is
     /// answered when it is done. With a `limit`, the daemon allows only that much.
     ///
-    /// After an error other than [`CliError::Connect`] and [`CliError::Denied`], the daemon may have carried it out.
+    /// After an error other than [`CliError::Connect`], [`CliError::WrongServer`] and [`CliError::Denied`], the daemon
+    /// may have carried it out.
     pub(crate) async fn send(
         &self,
         mut request: Request<Body>,
@@ -302,7 +304,27 @@ impl Dialer {
             (Transport::Unix(_), io::ErrorKind::PermissionDenied) => {
                 CliError::Denied { socket: self.host.clone() }
             }
-            _ => CliError::Connect { socket: self.host.clone(), cause: err.to_string() },
+            _ => match self.wrong_server(&err) {
+                Some(cause) => CliError::WrongServer { socket: self.host.clone(), cause },
+                None => CliError::Connect { socket: self.host.clone(), cause: err.to_string() },
+            },
+        })
+    }
+
+    /// What it means that TLS has failed, if that is the error. Some server runs there, then.
+    fn wrong_server(&self, err: &io::Error) -> Option<String> {
+        let err = err.get_ref()?.downcast_ref::<rustls::Error>()?;
+        let is_pinned = matches!(&self.way, Transport::Port { login, .. } if login.is_pinned);
+        Some(match err {
+            rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer) if is_pinned => {
+                "the server is not the cluster that this login is for: check the address, or, if the \
+                 cluster's root was replaced, ask an admin for a new invitation or token"
+                    .to_owned()
+            }
+            rustls::Error::InvalidCertificate(_) => {
+                format!("the server's certificate is not trusted ({err}): check the address and this computer's clock")
+            }
+            _ => format!("a server answers, but not with the daemon's TLS ({err}): check the address and the port"),
         })
     }
 

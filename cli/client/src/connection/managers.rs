@@ -222,7 +222,7 @@ impl Managers {
 
     /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was not reached.
     fn explain(&self, mut error: CliError) -> CliError {
-        if let (CliError::Connect { cause, .. }, Some(way_out)) = (&mut error, self.way_out()) {
+        if let (CliError::Connect { cause, .. } | CliError::WrongServer { cause, .. }, Some(way_out)) = (&mut error, self.way_out()) {
             cause.push('\n');
             cause.push_str(&way_out);
         }
@@ -462,14 +462,14 @@ impl Origin {
 fn is_trouble(answer: &Result<Response<Incoming>>) -> bool {
     match answer {
         Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,
-        Err(error) => matches!(error, CliError::Connect { .. } | CliError::Protocol(_)),
+        Err(error) => matches!(error, CliError::Connect { .. } | CliError::WrongServer { .. } | CliError::Protocol(_)),
     }
 }
 
 /// The error without the machine's address and without advice.
 fn reason(error: &CliError) -> String {
     match error {
-        CliError::Connect { cause, .. } => cause.clone(),
+        CliError::Connect { cause, .. } | CliError::WrongServer { cause, .. } => cause.clone(),
         other => chain(other),
     }
 }

@@ -44,6 +44,9 @@ pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding
         (CliError::Connect { socket, .. }, None) if socket.starts_with("unix://") => {
             Check::Daemon.error(text(error), advice(socket))
         }
+        (CliError::WrongServer { .. }, _) => {
+            Check::Daemon.error(text(error), "see the addresses with `shoal context ls`")
+        }
         (CliError::Denied { .. }, _) => {
             Check::Daemon.skipped("only root and the group of its socket may ask the daemon")
         }

@@ -26,7 +26,9 @@ new_token brief --role viewer --stack shop --expires 1s
 # Of several computers that race for one link, one gets in.
 link=$(shoal user invite anna --role deployer --stack 'shop*')
 has invited shoal user ls
-refused 'not the cluster that this login is for' log_in anna "$(sed -E "s|/[0-9a-f]{64}/|/$(printf '%064d' 0)/|" <<<"$link")"
+log_in anna "$(sed -E "s|/[0-9a-f]{64}/|/$(printf '%064d' 0)/|" <<<"$link")" >wrong.out 2>&1 && exit 1
+has 'not the cluster that this login is for' cat wrong.out
+no_match -E 'Is it running|unexpected error' wrong.out
 for racer in 1 2 3 4; do
     { log_in "racer$racer" "$link" >"racer$racer.out" 2>&1 && echo "racer$racer" >>winners || true; } &
 done
