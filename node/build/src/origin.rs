@@ -42,7 +42,8 @@ pub(crate) fn unavailable(name: &str, options: &BuildOptions, why: impl ToString
     match (&options.scope, reference) {
         (Some(scope), Some(reference)) if !scope.allows(&reference) => invalid(format!(
             "{why}; a build for a stack takes other images only from public registries: if the cluster or a private \
-             registry has this one, an admin can run `shoal stack allow {} --image {}`",
+             registry has this one, an admin can run `shoal stack allow {} --image {}` (a prefix that ends in `*`, in place \
+             of the stack's name, also covers its previews)",
             scope.stack,
             reference.familiar_name()
         )),

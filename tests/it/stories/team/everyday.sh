@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+# shellcheck disable=SC2016 # Messages have backticks.
 # A deployer and a viewer of `shop*` at their daily work, beside a stack that is not theirs.
 . "${0%/*}/lib.sh"
 
@@ -29,7 +30,6 @@ invite dan --role deployer --stack 'shop*' --hostname shop.test
 invite vera --role viewer --stack 'shop*'
 dan() { as dan shoal "$@"; }
 vera() { as vera shoal "$@"; }
-# shellcheck disable=SC2016 # The inner shell expands these.
 forward() { remote sh -c 'echo $$ >forward.pid; exec "$0" svc port-forward shop_web 18080:80' "$SHOAL"; }
 
 has shop_web dan stack deploy --plan -c compose.yaml shop
@@ -52,6 +52,13 @@ dan svc scale shop_web=2
 dan svc update --route-add shop.test:80 shop_web
 echo more | dan secret create --label com.docker.stack.namespace=shop shop_more -
 has hunter2 dan svc inspect shop_web
+
+# The way out for one preview is not the one for all.
+printf 'services:\n  web:\n    x-routes: ["pr-1.preview.test:80"]\n' >preview.yaml
+refused "put 'shop*' in place" dan stack deploy --plan --expires 1h -c compose.yaml -c preview.yaml shop-pr-1
+dan stack deploy --plan -c compose.yaml -c preview.yaml shop-2 >lasting.out 2>&1 && exit 1
+has '--hostname pr-1.preview.test' cat lasting.out
+lacks 'in place' cat lasting.out
 
 # `shows TEXT COMMAND…`: both see the text and nothing of the other stack, and the viewer sees no environment.
 shows() {

@@ -91,8 +91,24 @@ impl<'a> Check<'a> {
         if self.refusals.is_empty() {
             return Ok(());
         }
-        let lines = self.refusals.join("\n");
+        let lines = self.refusals.join("\n") + &self.for_all_previews().unwrap_or_default();
         Err(Failure::new(ErrorCode::PermissionDenied, format!("{DENIED}{lines}")))
+    }
+
+    /// A last line for a preview, because the commands in its refusals would not help the next one.
+    fn for_all_previews(&self) -> Option<String> {
+        let Occasion::Request(access) = self.occasion else { return None };
+        if !self.is_preview || !self.refusals.iter().any(|line| line.contains("an admin can run")) {
+            return None;
+        }
+        let grants = access.grants().iter().filter(|grant| grant.role == Role::Deployer);
+        let own = grants.flat_map(|grant| &grant.stacks).filter(|own| own.matches(self.stack));
+        let prefixes = own.filter(|own| own.as_str().ends_with('*') && own.as_str() != "*");
+        let prefix = prefixes.max_by_key(|own| own.as_str().len())?;
+        Some(format!(
+            "\nThat covers only this preview. For all of them, put '{prefix}' in place of the stack's name, and a \
+             wildcard such as '*.preview.example.com' in place of a host name."
+        ))
     }
 
     pub(super) fn begin(&mut self, kind: &str, name: &str) {
