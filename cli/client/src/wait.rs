@@ -163,7 +163,10 @@ pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
 /// probably wrong, and the user should hear that at once.
 pub(crate) const fn is_retryable(error: &CliError, has_answered: bool) -> bool {
     match error {
-        CliError::Connect { .. } | CliError::WrongServer { .. } | CliError::NoManager(_) | CliError::Protocol(_) => has_answered,
+        CliError::Connect { .. }
+        | CliError::WrongServer { .. }
+        | CliError::NoManager(_)
+        | CliError::Protocol(_) => has_answered,
         _ => matches!(error.code(), Some(ErrorCode::Unavailable | ErrorCode::OutcomeUnknown)),
     }
 }

@@ -2,8 +2,8 @@
 
 use super::handler::{Call, Handler};
 use crate::netfeed::{Traffic, is_ingress_node};
-use crate::rules::{Failure, access};
 use crate::rules::task::serves;
+use crate::rules::{Failure, access};
 use crate::store::{Route, State};
 use shoal_model::condition::{ConditionKind, Severity, Subject};
 use shoal_model::control::request::ListRoutes;

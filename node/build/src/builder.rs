@@ -1,7 +1,7 @@
 //! The builder's entry points.
 
 use crate::cache::{CACHE_BYTES_MAX, Cache, CacheUsage, PruneOptions};
-use crate::check::check;
+use crate::check::{check, check_images};
 use crate::client::Archive;
 use crate::context::{Context, ContextSource};
 use crate::error::{BuildError, Result, blocking, invalid};
@@ -207,6 +207,12 @@ impl Builder {
             let fetcher = Fetcher { options: Some(&build.options), ..self.fetcher().await };
             check(fetcher, (&build.context, &build.plan, &build.options), asks_registries).await
         })
+    }
+
+    /// Fails if the build would not get an image that its target needs. It fetches no layer, and reads no other file.
+    pub fn check_images<'a>(&'a self, build: &'a Build) -> BoxFuture<'a, Result<()>> {
+        let Build { context, plan, options, .. } = build;
+        Box::pin(check_images(self.engine.image_store(), (context, plan, options)))
     }
 
     /// Fails if the Dockerfile has `# check=error=true` and breaks a rule.

@@ -1,16 +1,20 @@
-//! Gathers what the rules of `--check` need to know.
+//! Gathers what the rules of `--check` need to know, and finds out whether a build would get its images.
 
 use crate::context::Context;
 use crate::error::{Result, blocking, invalid};
 use crate::files::Fetcher;
-use crate::options::BuildOptions;
+use crate::import::open_remote;
+use crate::options::{BuildOptions, NamedContext};
 use crate::origin;
 use crate::plan::{Plan, predefined};
+use crate::solve::sources;
 use shoal_dockerfile::json_bytes;
 use shoal_dockerfile::{Dockerfile, Finding, Keyword, Surroundings, lint};
-use shoal_image::Reference;
+use shoal_image::{ImageStore, Reference};
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::name_in;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(crate) async fn check(
@@ -59,6 +63,64 @@ pub(crate) async fn check(
         Ok(Dockerfile::parse(&text).map_err(Into::into).and_then(|file| Ok(lint(&file, &around)?)))
     })
     .await?
+}
+
+/// Fails if the target needs an image that the build would not get. One of the build's own names counts as there, so
+/// that a caller can list what it builds first.
+pub(crate) async fn check_images(
+    store: &ImageStore,
+    (context, plan, options): (&Context, &Plan, &BuildOptions),
+) -> Result<()> {
+    let bases = bases(plan).await?;
+    let mut stages = BTreeSet::from([plan.target]);
+    let mut asked = BTreeSet::new();
+    // A stage uses only earlier ones, so each comes up once.
+    while let Some(index) = stages.pop_last() {
+        for instruction in &plan.instructions[plan.stages[index].steps.clone()] {
+            let mut used = Vec::new();
+            if let Some((_, name, platform)) = bases.iter().find(|base| base.0 == instruction.line)
+            {
+                used.push((name.clone(), plan.named_before(name, index), platform.clone()));
+            }
+            // The variables of a stage are known only once it runs.
+            for name in sources(instruction).into_iter().filter(|name| !name.contains('$')) {
+                let stage = plan.source(&name, index)?;
+                used.push((name, stage, None));
+            }
+            for (name, stage, platform) in used {
+                let name = match (options.context(&name), stage) {
+                    (Some((_, NamedContext::Image(other))), _) => other.clone(),
+                    (Some(_), _) => continue,
+                    (None, Some(stage)) => {
+                        stages.insert(stage);
+                        continue;
+                    }
+                    (None, None) => name,
+                };
+                if !asked.insert(name.clone()) || is_at_hand(store, &name, options) {
+                    continue;
+                }
+                let platform = platform.or(options.platform.clone()).unwrap_or_default();
+                if let Err(err) = open_remote(store, &name, &platform, options).await {
+                    let why = chain(&origin::unavailable(&name, options, err));
+                    let (file, line) = (&context.dockerfile_name, instruction.line);
+                    return Err(invalid(format!("{file}:{line}: {why}")));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_at_hand(store: &ImageStore, name: &str, options: &BuildOptions) -> bool {
+    let is_own_name = |name: Reference| {
+        let renamed = options.stack().and_then(|stack| name_in(stack, &name).ok());
+        let name = renamed.unwrap_or(name).familiar();
+        options.names.iter().any(|own| own.familiar() == name)
+    };
+    name == "scratch"
+        || Reference::parse(name).is_ok_and(is_own_name)
+        || origin::local(store, name, options).is_some()
 }
 
 /// The line, the image and the platform of each FROM whose image can be expanded.

@@ -116,6 +116,30 @@ async fn check_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result
     if result == Some(Aux::Checked { warnings: 0 }) { Ok(()) } else { Err(CliError::Exit(1)) }
 }
 
+/// Has the daemon find out whether a build would get its images. Of the files, only the Dockerfile is sent.
+pub(crate) async fn check_images(client: &Client, args: &BuildArgs) -> Result<()> {
+    if is_remote(args) {
+        return Ok(());
+    }
+    let (path, _, text) = read_dockerfile(args)?;
+    let (dockerfile, tar) = with_dockerfile(&path, text, None);
+    let mut contexts = parse::pairs(&args.build_context);
+    for place in contexts.values_mut().filter(|place| !place.starts_with("docker-image://")) {
+        "local:unsent".clone_into(place);
+    }
+    let own =
+        json!({"check": true, "call": "images", "dockerfile": dockerfile, "contexts": contexts});
+    let call = client.post(&["build"]).query(&query(client, args)?).query(&own);
+    let call = call.repeated("t", &args.tag).json_header("X-Registry-Config", &registry::all()?);
+    Progress::Hidden.follow(call.archive(tar)).await
+}
+
+fn is_remote(args: &BuildArgs) -> bool {
+    let is_url = args.context.contains("://")
+        || ["git@", "github.com/"].iter().any(|start| args.context.starts_with(start));
+    is_url && !Path::new(&args.context).is_dir()
+}
+
 /// The result of one request to a builder.
 struct Built {
     id: String,
@@ -202,9 +226,7 @@ async fn request(
     let call = call
         .json_header("X-Registry-Config", &registry::all()?)
         .json_header("X-Shoal-Secrets", &secrets(args)?);
-    let is_remote = args.context.contains("://")
-        || ["git@", "github.com/"].iter().any(|start| args.context.starts_with(start));
-    if is_remote && !Path::new(&args.context).is_dir() {
+    if is_remote(args) {
         return Ok(call.query(&(("remote", &args.context), ("dockerfile", &args.file))));
     }
     let (dockerfile, mut tar) =
@@ -372,9 +394,9 @@ fn from_input(args: &BuildArgs) -> Result<Packed> {
     Ok(with_dockerfile(Path::new("Dockerfile"), start, None))
 }
 
-fn from_directory(args: &BuildArgs) -> Result<Packed> {
+/// The path of the Dockerfile, the folder that its links must stay in, and its content.
+fn read_dockerfile(args: &BuildArgs) -> Result<(PathBuf, Option<PathBuf>, Vec<u8>)> {
     let dir = Path::new(&args.context);
-    let root = Root::open(dir).map_err(CliError::file("open the context", dir))?;
     let usual = ["Dockerfile", "dockerfile"].into_iter().find(|name| dir.join(name).exists());
     let path =
         args.file.as_ref().map_or_else(|| dir.join(usual.unwrap_or("Dockerfile")), PathBuf::from);
@@ -392,6 +414,13 @@ fn from_directory(args: &BuildArgs) -> Result<Packed> {
             .and_then(|()| std::fs::read(&path))
             .map_err(CliError::file("read", &path))?,
     };
+    Ok((path, top, dockerfile))
+}
+
+fn from_directory(args: &BuildArgs) -> Result<Packed> {
+    let dir = Path::new(&args.context);
+    let root = Root::open(dir).map_err(CliError::file("open the context", dir))?;
+    let (path, top, dockerfile) = read_dockerfile(args)?;
     let beside = top.unwrap_or_else(|| Path::new(".").join(&path).with_file_name(""));
     let places = [
         (beside.as_path(), path.with_added_extension("dockerignore")),

@@ -30,7 +30,9 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
                     // Docker's words, with the names that the daemon suggests.
                     let hint = message.strip_prefix(&format!("service {name} not found"));
                     let hint = hint.unwrap_or_default();
-                    return Err(CliError::Refused(format!("no such task or service: {name}{hint}")));
+                    return Err(CliError::Refused(format!(
+                        "no such task or service: {name}{hint}"
+                    )));
                 }
                 Err(error) => return Err(error),
             }

@@ -222,7 +222,11 @@ impl Managers {
 
     /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was not reached.
     fn explain(&self, mut error: CliError) -> CliError {
-        if let (CliError::Connect { cause, .. } | CliError::WrongServer { cause, .. }, Some(way_out)) = (&mut error, self.way_out()) {
+        if let (
+            CliError::Connect { cause, .. } | CliError::WrongServer { cause, .. },
+            Some(way_out),
+        ) = (&mut error, self.way_out())
+        {
             cause.push('\n');
             cause.push_str(&way_out);
         }
@@ -462,7 +466,10 @@ impl Origin {
 fn is_trouble(answer: &Result<Response<Incoming>>) -> bool {
     match answer {
         Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,
-        Err(error) => matches!(error, CliError::Connect { .. } | CliError::WrongServer { .. } | CliError::Protocol(_)),
+        Err(error) => matches!(
+            error,
+            CliError::Connect { .. } | CliError::WrongServer { .. } | CliError::Protocol(_)
+        ),
     }
 }
 

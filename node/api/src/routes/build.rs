@@ -41,6 +41,7 @@ use shoal_spawn::JoinHandle;
 use shoal_wire::docker::progress::{self as wire, Aux, Message};
 use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
 use shoal_wire::go::non_empty;
+use shoal_wire::v1::audit::AuditKind;
 use shoal_wire::v1::image::{BuildQuery, KEPT_CONTEXT};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -107,9 +108,13 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
             preparing = std::future::ready(Ok(preparing.await?)).boxed();
         }
         if params.flag("check") {
+            work.api.audit.action(AuditKind::Read, "check Dockerfile");
             let report = async move {
                 let _guard = guard;
                 match params.get("call") {
+                    Some("images") => {
+                        work.api.builder.check_images(&preparing.await?).await.map(|()| Vec::new())
+                    }
                     Some(call) => Ok(description_lines(&preparing.await?.describe(call).await?)),
                     None => check_lines(&work.api, &preparing.await?).await,
                 }

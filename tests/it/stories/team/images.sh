@@ -35,8 +35,15 @@ printf '%s\n' 'FROM busybox' 'COPY word /' 'RUN uname -m >/machine' >app/Dockerf
 
 names() {
     echo vault >app/word
+    has 'shoal stack allow bank --image busybox' bob stack deploy --plan -c app/compose.yaml bank
     refused 'shoal stack allow bank --image busybox' bob stack deploy -c app/compose.yaml bank
     shoal stack allow '*' --image busybox
+    # Neither a stage that is not needed counts, nor the result of another build.
+    printf '%s\n' 'FROM nowhere' 'FROM busybox AS tools' 'FROM postgres' 'COPY --from=tools /bin/sh /' >app/Child
+    printf 'services:\n  child:\n    build: {context: ., dockerfile: Child}\n' >app/child.yaml
+    lacks 'would fail' bob stack deploy --plan -c app/compose.yaml -c app/child.yaml bank
+    echo 'COPY --from=nowhere / /' >>app/Child
+    has 'Child:5' bob stack deploy --plan -c app/compose.yaml -c app/child.yaml bank
     bob stack deploy -c app/compose.yaml bank
     echo open >app/word
     dan stack deploy -c app/compose.yaml shop

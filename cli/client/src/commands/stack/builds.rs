@@ -6,7 +6,7 @@ use super::images::{arguments, exists, in_use};
 use super::objects::warn;
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
-use crate::commands::build::build_observed;
+use crate::commands::build::{build_observed, check_images};
 use crate::commands::build_parts::{Parts, plans};
 use crate::commands::print;
 use crate::connection::config::variable;
@@ -173,6 +173,22 @@ pub(super) fn plan(due: &[DueBuild]) -> String {
         )
     };
     due.iter().map(line).collect()
+}
+
+/// Warns of each build for a stack that would not get its images. An admin's build may take any image.
+pub(super) async fn warn_of_missing_images(client: &Client, due: &[DueBuild]) {
+    let checks = due.iter().map(|build| async move {
+        let mut args = arguments(&build.build);
+        args.stack.as_ref()?;
+        // A build may begin with the result of another one.
+        args.tag = due.iter().flat_map(|other| other.build.tags.iter().cloned()).collect();
+        let why = match check_images(client, &args).await.err()? {
+            CliError::Daemon { message, .. } => message,
+            other => other.text()?,
+        };
+        Some(format!("{}: `{}` would fail to build: {why}", build.place, build.images.join(", ")))
+    });
+    future::join_all(checks).await.into_iter().flatten().for_each(warn);
 }
 
 /// Runs the builds, and returns the ends of their logs. `present` has the services of the cluster.

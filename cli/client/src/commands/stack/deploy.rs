@@ -126,6 +126,7 @@ impl Draft<'_> {
         // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
         let (release, build_log) = if options.plan {
             print(&builds::plan(due))?;
+            builds::warn_of_missing_images(client, due).await;
             Default::default()
         } else {
             let release = release::of_folder(&self.loaded.folder, args.message.as_deref());
