@@ -38,7 +38,7 @@ pub(crate) struct OneOffArgs {
     _remove: bool,
     /// SERVICE, SERVICE.SLOT for the volumes of that replica, or SERVICE.NODE
     pub(crate) service: String,
-    /// Command and arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    /// Command and arguments (required; `service run-now` runs a scheduled job with its own command)
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
 }

@@ -49,6 +49,13 @@ async fn run_task(client: &Client, args: &OneOffArgs) -> Result<()> {
 }
 
 fn spec(args: &OneOffArgs) -> Result<OneOffSpec> {
+    if args.command.is_empty() {
+        let name = &args.service;
+        return Err(CliError::Usage(format!(
+            "give a command to run, as in `shoal svc run {name} sh`, or run a scheduled job now with \
+             `shoal svc run-now {name}`"
+        )));
+    }
     let open_stdin = args.interactive.unwrap_or(true);
     require_terminal(args.tty && open_stdin)?;
     let is_typed_at = open_stdin && stdin().is_terminal() && stdout().is_terminal();

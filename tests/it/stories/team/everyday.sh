@@ -48,6 +48,7 @@ as dan forward & forwarding=$!
 soon is sesame page manager1 18080
 kill "$(cat forward.pid)"
 wait $forwarding || true
+refused 'shoal svc run-now shop_web' dan svc run shop_web
 dan svc scale shop_web=2
 dan svc update --route-add shop.test:80 shop_web
 echo more | dan secret create --label com.docker.stack.namespace=shop shop_more -
