@@ -7,6 +7,7 @@ use crate::digest::Digest;
 use crate::node::{KeyDigest, Node};
 use crate::reference::Reference;
 use crate::spec::Platform;
+use crate::stack_images::StackHoldings;
 use crate::{NodeId, NodeRole, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,8 @@ pub enum ImageRequest {
     /// A manager asks for the architectures of the nodes. The answer is a `BTreeSet<String>`. A leader below level 9
     /// gives none.
     Architectures,
+    /// Which of these can go? The answer is [`crate::stack_images::StackLeftovers`]. A leader below level 9 gives none.
+    Leftovers(StackHoldings),
 }
 
 /// An image on a node.

@@ -3,8 +3,11 @@
 //! What is built for a stack is named `stack.invalid/STACK/NAME`. No registry can have such a name, and no name belongs
 //! to two stacks.
 
+use crate::Timestamp;
+use crate::digest::Digest;
 use crate::reference::{Reference, ReferenceError};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The registry in the names of the images of stacks. RFC 6761 promises that it never has an address.
 pub const REGISTRY: &str = "stack.invalid";
@@ -26,6 +29,34 @@ impl BuildScope {
     pub fn allows(&self, name: &Reference) -> bool {
         self.allowed.iter().any(|pattern| matches(pattern, name))
     }
+}
+
+/// An image that was built for a stack, and has no name outside of that stack on the node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackImage {
+    pub stack: String,
+    pub id: Digest,
+    /// Every digest that a service could be pinned to.
+    pub digests: Vec<Digest>,
+    pub tags: Vec<Reference>,
+    /// When it last got a tag, by the node's clock.
+    pub tagged: Option<Timestamp>,
+}
+
+/// What the builds for stacks have left on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackHoldings {
+    pub images: Vec<StackImage>,
+    /// The stacks that have entries in the build cache.
+    pub caches: BTreeSet<String>,
+}
+
+/// The part of [`StackHoldings`] that the cluster has no use for at present.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackLeftovers {
+    /// By [`StackImage::id`].
+    pub images: BTreeSet<Digest>,
+    pub caches: BTreeSet<String>,
 }
 
 /// A text is not a pattern for images.

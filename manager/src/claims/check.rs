@@ -140,6 +140,7 @@ impl Claim for ImageRequest {
             | Self::Release(_)
             | Self::Builders
             | Self::Architectures
+            | Self::Leftovers(_)
             | Self::SecondCopy(_)
             | Self::IsHomeMade(_) => self,
         })

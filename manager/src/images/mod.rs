@@ -5,6 +5,7 @@
 
 mod catalogue;
 mod downloads;
+mod leftovers;
 mod names;
 mod needs;
 mod orders;
@@ -25,6 +26,7 @@ use shoal_model::images::{
 };
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::stack_images::{StackHoldings, StackLeftovers};
 use shoal_model::{NodeId, NodeState, ServiceId};
 use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeSet;
@@ -89,6 +91,9 @@ impl Tracker {
                 stream.reply(&builders).await
             }
             ImageRequest::Needs(held) => stream.reply(&self.needs(caller, &held).await).await,
+            ImageRequest::Leftovers(held) => {
+                stream.reply(&self.leftovers(caller, held).await).await
+            }
             ImageRequest::SecondCopy(id) => stream.reply(&self.second_copy(caller, id)).await,
             ImageRequest::IsHomeMade(image) => {
                 stream.reply(&self.is_home_made(caller, &image).await).await
@@ -155,13 +160,25 @@ impl Tracker {
         }
     }
 
-    /// The node removes what is not in the answer, so a leader that has been replaced must not give one.
-    async fn needs(&self, caller: NodeId, held: &[HeldImage]) -> Result<Needs, RpcError> {
+    /// Comes before an answer by which a node removes something. A leader that has been replaced must not give one.
+    async fn confirm_leadership(&self, caller: NodeId) -> Result<(), RpcError> {
         let confirmed = self.context.consensus.read_barrier().await;
         confirmed.map_err(|err| RpcError::new(ErrorCode::NotLeader, err.to_string()))?;
-        let state = self.context.store.view();
-        require(state.node(caller).is_some())?;
-        Ok(needs::needs(&state, caller, held.iter()))
+        require(self.context.store.view().node(caller).is_some())
+    }
+
+    async fn needs(&self, caller: NodeId, held: &[HeldImage]) -> Result<Needs, RpcError> {
+        self.confirm_leadership(caller).await?;
+        Ok(needs::needs(&self.context.store.view(), caller, held.iter()))
+    }
+
+    async fn leftovers(
+        &self,
+        caller: NodeId,
+        held: StackHoldings,
+    ) -> Result<StackLeftovers, RpcError> {
+        self.confirm_leadership(caller).await?;
+        Ok(leftovers::leftovers(&self.context.store.view(), caller, held))
     }
 
     fn architectures(&self, caller: NodeId) -> Result<BTreeSet<String>, RpcError> {

@@ -18,8 +18,10 @@ use futures_util::future::BoxFuture;
 use shoal_dockerfile::Finding;
 use shoal_engine::EngineHandle;
 use shoal_image::{Digest, machine_platform, sorted_json};
+use shoal_model::Timestamp;
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -297,6 +299,11 @@ impl Builder {
                 .filter(|entry| entry.bytes > 0)
                 .collect())
         })
+    }
+
+    /// The stacks that have entries in the cache, each with the time at which one was last used.
+    pub fn cached_stacks(&self) -> BoxFuture<'_, Result<BTreeMap<String, Timestamp>>> {
+        Box::pin(async { Ok(self.cache().await?.stacks().await) })
     }
 
     /// Removes entries of the cache, least recently used first, and returns them.

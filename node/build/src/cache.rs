@@ -35,13 +35,16 @@ pub(crate) struct Record {
     /// Whether its directory has a kept context.
     #[serde(default)]
     pub(crate) is_context: bool,
+    /// The stack whose builds use it.
+    #[serde(default)]
+    pub(crate) stack: Option<String>,
     /// Held by the steps that have its directory mounted.
     #[serde(skip)]
     pub(crate) lock: Arc<RwLock<()>>,
 }
 
 impl Record {
-    pub(crate) fn new(description: &str) -> Self {
+    pub(crate) fn new(stack: Option<&str>, description: &str) -> Self {
         let created = now();
         let description = format!("{description:.200}");
         Self {
@@ -53,6 +56,7 @@ impl Record {
             image: None,
             top: None,
             is_context: false,
+            stack: stack.map(str::to_owned),
             lock: Arc::default(),
         }
     }
@@ -71,6 +75,8 @@ pub struct CacheUsage {
     pub is_mount: bool,
     /// Whether the entry is the last context of a client.
     pub is_context: bool,
+    /// The stack whose builds use the entry.
+    pub stack: Option<String>,
     pub in_use: bool,
     /// A listed image has the same layer, so removing the entry frees nothing.
     pub shared: bool,
@@ -101,7 +107,7 @@ impl Cache {
             serde_json::from_slice(&list).unwrap_or_default();
         for entry in std::fs::read_dir(dir.join("mounts")).into_iter().flatten().flatten() {
             if let Ok(key) = format!("sha256:{}", entry.file_name().display()).parse() {
-                records.entry(key).or_insert_with(|| Record::new("cached mount"));
+                records.entry(key).or_insert_with(|| Record::new(None, "cached mount"));
             }
         }
         Self { dir, store, records: Mutex::new(records) }
@@ -114,6 +120,8 @@ impl Cache {
             return fallback.inspect(|record| drop(records.insert(key.clone(), record.clone())));
         };
         (record.used, record.uses) = (now(), record.uses + 1);
+        // A directory that was found after a crash has a record without its stack.
+        record.stack = record.stack.take().or(fallback.and_then(|new| new.stack));
         Some(record.clone())
     }
 
@@ -151,6 +159,18 @@ impl Cache {
         self.describe(&*self.records.lock().await)
     }
 
+    /// The stacks that have records, each with the time of its last use.
+    pub(crate) async fn stacks(&self) -> BTreeMap<String, Timestamp> {
+        let mut stacks = BTreeMap::new();
+        for record in self.records.lock().await.values() {
+            if let Some(stack) = &record.stack {
+                let last = stacks.entry(stack.clone()).or_insert(record.used);
+                *last = record.used.max(*last);
+            }
+        }
+        stacks
+    }
+
     /// Least recently used first.
     fn describe(&self, records: &BTreeMap<Digest, Record>) -> Vec<CacheUsage> {
         let images = self.store.list();
@@ -168,6 +188,7 @@ impl Cache {
             bytes: record.bytes,
             is_mount: record.top.is_none() && self.mount_dir(id).exists(),
             is_context: record.is_context,
+            stack: record.stack.clone(),
             in_use: Arc::strong_count(&record.lock) > 1,
             shared: record.top.as_ref().is_some_and(|top| listed.contains(top)),
         };

@@ -452,7 +452,7 @@ impl Job<'_> {
         created: Timestamp,
         files: Option<Image>,
     ) -> Result<()> {
-        let mut record = Record { created, ..Record::new(&miss.text) };
+        let mut record = Record { created, ..Record::new(self.options.stack(), &miss.text) };
         if let Some(image) = &files {
             (record.image, record.bytes) =
                 (Some(image.id.clone()), image.size.saturating_sub(stage.files.size));

@@ -39,7 +39,7 @@ pub(crate) async fn receive(
     delta: Archive,
 ) -> Result<Archive> {
     let key = key(stack, name);
-    let new = Record { is_context: true, ..Record::new(&format!("local source for {name}")) };
+    let new = Record { is_context: true, ..Record::new(stack, &format!("local source for {name}")) };
     // Nothing prunes an entry while a copy of its record exists.
     let _in_use = cache.touch(&key, Some(new)).await;
     let dir = cache.mount_dir(&key);

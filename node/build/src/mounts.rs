@@ -271,7 +271,8 @@ impl Mounted {
         for mount in mounts {
             if let MountKind::Cache { key, exclusive, .. } = &mount.kind {
                 *self.caches.entry(key.clone()).or_default() |= exclusive;
-                let new = Record::new(&format!("cached mount {}", mount.target));
+                let new =
+                    Record::new(job.options.stack(), &format!("cached mount {}", mount.target));
                 locks
                     .extend(job.cache.touch(key, Some(new)).await.map(|record| (key, record.lock)));
             }

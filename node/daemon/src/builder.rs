@@ -1,19 +1,25 @@
-//! Joins the build cache of this node to those of the other nodes.
+//! Joins the build cache of this node to those of the other nodes, and to the clean-up after stacks.
 
 use futures_util::future::BoxFuture;
-use shoal_agent::images::Spread;
-use shoal_build::{Builder, CachedStep, ImportError, StepSource};
+use shoal_agent::images::{Spread, StackCaches};
+use shoal_build::{Builder, CacheUsage, CachedStep, ImportError, PruneOptions, StepSource};
 use shoal_engine::EngineHandle;
 use shoal_image::share::Step;
 use shoal_image::{Digest, Layer};
-use std::sync::Arc;
+use shoal_model::Timestamp;
+use shoal_model::error::chain;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 struct Neighbours(Spread);
+
+struct OwnCache(Weak<Builder>);
 
 /// A builder that gives steps to the cluster and takes steps from it.
 pub(crate) fn builder(engine: EngineHandle, spread: &Spread) -> Arc<Builder> {
     let builder = Arc::new(Builder::new(engine));
     builder.set_neighbours(Arc::new(Neighbours(spread.clone())));
+    spread.sweep_caches(Box::new(OwnCache(Arc::downgrade(&builder))));
     let weak = Arc::downgrade(&builder);
     spread.offer_steps(Box::new(move |key| {
         let builder = weak.upgrade();
@@ -38,6 +44,32 @@ impl StepSource for Neighbours {
                 .await
                 .map_err(ImportError::unavailable)?;
             Ok(found.map(|Step { created, layer, lease }| CachedStep { created, layer, lease }))
+        })
+    }
+}
+
+impl StackCaches for OwnCache {
+    fn list(&self) -> BoxFuture<'_, BTreeMap<String, Timestamp>> {
+        Box::pin(async {
+            let Some(builder) = self.0.upgrade() else { return BTreeMap::new() };
+            // Every build reports a cache that can't be read.
+            builder.cached_stacks().await.unwrap_or_default()
+        })
+    }
+
+    fn remove<'a>(&'a self, stack: &'a str, used: Timestamp) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(builder) = self.0.upgrade() else { return };
+            let select =
+                |entry: &CacheUsage| entry.stack.as_deref() == Some(stack) && entry.used <= used;
+            match builder.prune(PruneOptions { select: &select, keep_bytes: None }).await {
+                Ok(_) => tracing::info!(stack, "the build cache of a stack was removed"),
+                Err(err) => tracing::warn!(
+                    stack,
+                    err = chain(&err),
+                    "failed to remove the build cache of a stack"
+                ),
+            }
         })
     }
 }

@@ -1,6 +1,5 @@
 //! The builds and images of deployers.
 
-use super::story::story;
 use crate::harness::with_hosts;
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::stories::tell;
@@ -25,6 +24,10 @@ fn root_a_deployer_builds_and_runs_its_own_images_and_reaches_no_others() {
 }
 
 #[test]
-fn root_a_builder_on_another_node_confines_a_deployer_too() {
-    story(1, 1, "images other_builder");
+fn root_what_a_stack_has_left_is_removed_and_another_builder_confines_a_deployer_too() {
+    with_hosts(1, 1, &["--image-keep-hours", "0"], async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(2).await;
+        tell(test, "team/images leftovers other_builder", &[]).await;
+    });
 }

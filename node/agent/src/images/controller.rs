@@ -104,6 +104,11 @@ impl ImageController {
         !self.is_above(self.options.disk_low_percent)
     }
 
+    /// Whether the disk is above its high mark.
+    pub(super) fn is_pressed(&self) -> bool {
+        self.is_above(self.options.disk_high_percent)
+    }
+
     fn is_above(&self, percent: u8) -> bool {
         self.engine.image_store().disk_percent().is_some_and(|used| used > u64::from(percent))
     }
@@ -111,7 +116,7 @@ impl ImageController {
     /// Removes those of the images that the leader has just called idle whose removal is due.
     pub(super) async fn clean(&self, called: &[(Digest, Need)]) {
         let mut idle = self.note(called);
-        let mut pressed = !idle.is_empty() && self.is_above(self.options.disk_high_percent);
+        let mut pressed = !idle.is_empty() && self.is_pressed();
         while let Some(at) = victim(&idle, self.options.keep, pressed) {
             self.remove(&idle.swap_remove(at).image).await;
             pressed &= !self.has_room();

@@ -2,6 +2,7 @@
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
 //! * `transfer` and `sources` get an image, `serve` and `piece_store` give it, `controller` reports it and cleans up.
+//! * `leftovers` removes what the builds for stacks have left behind.
 //! * `needs` remembers which images and volumes a local clean-up must leave alone.
 //! * `steps` passes the results of build steps between trusted nodes.
 //!
@@ -9,6 +10,7 @@
 
 mod board;
 mod controller;
+mod leftovers;
 mod link;
 mod names;
 mod needs;
@@ -23,6 +25,7 @@ mod tests;
 mod transfer;
 mod uploads;
 
+pub use leftovers::StackCaches;
 pub use link::Link;
 pub use policy::SpreadOptions;
 pub use spread::{Gathered, Pushed, Spread};

@@ -1,6 +1,7 @@
 //! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk port.
 
 use super::controller::ImageController;
+use super::leftovers::{StackCaches, Sweeper};
 use super::link::{Link, blocking, stopping, unavailable};
 use super::names;
 use super::needs::NeedsFile;
@@ -48,6 +49,7 @@ struct Inner {
     engine: EngineHandle,
     piece_server: PieceServer,
     controller: ImageController,
+    sweeper: Sweeper,
     needs: NeedsFile,
     /// The link to the cluster, and the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
@@ -76,6 +78,7 @@ impl Spread {
         Self(Opaque::new(Inner {
             piece_server: PieceServer::new(engine.image_store().clone(), options.bytes_per_second),
             controller: ImageController::new(engine.clone(), options),
+            sweeper: Sweeper::new(engine.clone(), options.keep),
             needs: NeedsFile::new(agent_folder),
             engine,
             link: Mutex::default(),
@@ -135,7 +138,8 @@ impl Spread {
             }
         };
         let save_needs = self.0.needs.follow(orders.subscribe());
-        tokio::join!(controller.announce(link, &orders), clean, keep_spares, save_needs);
+        let sweep = self.0.sweeper.run(link, controller);
+        tokio::join!(controller.announce(link, &orders), clean, keep_spares, save_needs, sweep);
     }
 
     /// What services need of this node: the leader's answer, or without one the last that was saved.
@@ -419,6 +423,11 @@ impl Spread {
     /// From now on, other builders may have the steps that `lookup` finds.
     pub fn offer_steps(&self, lookup: StepLookup) {
         self.0.piece_server.steps.get_or_init(|| lookup);
+    }
+
+    /// From now on, the entries of stacks that have gone are removed from `caches`.
+    pub fn sweep_caches(&self, caches: Box<dyn StackCaches>) {
+        self.0.sweeper.caches.get_or_init(|| caches);
     }
 
     /// Gets a build step from another node, with its layer on `below`.

@@ -12,6 +12,7 @@ use shoal_model::images::{
 };
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
+use shoal_model::stack_images::{StackImage, stack_of};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
@@ -42,6 +43,34 @@ impl ImageStore {
         let listed = ids.filter(|id| *index.standing(id) == Standing::Listed);
         let holding = |id| self.inner.holding(&index, id, names.get(id).map_or(&[], Vec::as_slice));
         listed.filter_map(holding).take(HOLDINGS_MAX).collect()
+    }
+
+    /// The listed images that were built for a stack, without those that somebody has given another name. Blocks.
+    pub fn stack_images(&self) -> Vec<StackImage> {
+        let index = self.inner.index();
+        let of_stack = |image: crate::image::Image| {
+            let stack = image.stack()?;
+            let names = image.repo_tags.iter().chain(&image.repo_digests);
+            let own = names.map(|name| {
+                Reference::parse(name).ok().filter(|name| stack_of(name) == Some(stack))
+            });
+            let mut tags = own.collect::<Option<Vec<_>>>()?;
+            let pinned = tags.iter().filter_map(Reference::digest);
+            let twins =
+                index.notes.get(&image.id).into_iter().flat_map(|notes| &notes.shared.twins);
+            let kept = index.origin(&image.id).into_iter().flat_map(|origin| &origin.kept);
+            let digests = pinned.chain([&image.manifest]).chain(index.indexes(&image.id));
+            let digests = digests.chain(twins).chain(kept).cloned().collect();
+            tags.retain(|name| name.digest().is_none());
+            let (stack, id) = (stack.to_owned(), image.id.clone());
+            Some(StackImage { stack, id, digests, tags, tagged: image.tagged })
+        };
+        self.list().into_iter().filter_map(of_stack).take(HOLDINGS_MAX).collect()
+    }
+
+    /// Whether a container, also a stopped one, or a build uses the image with this id.
+    pub fn is_in_use(&self, id: &Digest) -> bool {
+        !self.inner.holders(id).is_empty()
     }
 
     /// The image with this tag, if the tag was given on this node. It is the first of the names. Blocks.

@@ -190,6 +190,42 @@ registries() {
     run_as_dan near "$PRIVATE/app:1" --with-registry-auth
 }
 
+# The daemons keep nothing that is left over. They ask the leader each second, and so hear of the preview while it lives.
+leftovers() {
+    shoal stack allow 'shop*' --image busybox
+    mkdir preview
+    cp app/compose.yaml preview
+    printf '%s\n' 'FROM busybox' 'COPY word /' 'RUN --mount=type=cache,target=/c cp /word /c/' >preview/Dockerfile
+    local name first
+    for name in pr-1 pr-2; do
+        echo $name >preview/word
+        dan stack deploy --expires 1h -c preview/compose.yaml shop-$name
+    done
+    dan build --stack shop-pr-1 -t held --label held=yes preview
+    shoal create --name holder stack.invalid/shop-pr-1/held true
+    dan build --stack shop-pr-3 -t early preview
+
+    # A release goes when a later one runs, unless a rollback could bring it back.
+    for name in 1 2 3; do dan build --stack shop-pr-2 -t "release:$name" --label "number=$name" preview; done
+    first=$(image_of shop-pr-2_web)
+    dan svc update --image stack.invalid/shop-pr-2/release:2 shop-pr-2_web
+    soon is '2 3' sorted shoal images --format '{{.Tag}}' stack.invalid/shop-pr-2/release
+    shoal image inspect "$first"
+
+    is 3 lines cache_mounts
+    has shop-pr-1 on worker1 shoal images --digests
+    dan stack rm shop-pr-1
+    soon lacks shop-pr-1 on worker1 shoal images --digests
+    soon is 'stack.invalid/shop-pr-1/held' shoal images --format '{{.Repository}}' 'stack.invalid/shop-pr-1/*'
+    soon is 2 lines cache_mounts
+    is 2 lines kept_contexts
+    shoal rm holder
+    soon lacks shop-pr-1 shoal images
+    shoal image inspect stack.invalid/shop-pr-3/early "$first"
+    dan stack rm shop-pr-2
+}
+cache_mounts() { shoal system df -v | grep exec.cachemount; }
+
 # A daemon with a 32-bit personality is a node of another architecture.
 other_builder() {
     local narrow=386

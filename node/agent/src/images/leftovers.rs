@@ -1,0 +1,194 @@
+//! Removes the images and build caches of stacks that the leader keeps calling left over. See
+//! docs/reference/images-of-stacks.md.
+//!
+//! No clock decides. Only the rounds in which a leader has answered count, and nothing of them is stored. So a node that
+//! was down, cut off or restored waits as long as any other.
+
+use super::controller::ImageController;
+use super::link::{Link, blocking};
+use futures_util::future::BoxFuture;
+use shoal_engine::EngineHandle;
+use shoal_image::Removal;
+use shoal_model::Timestamp;
+use shoal_model::digest::Digest;
+use shoal_model::error::chain;
+use shoal_model::images::ImageRequest;
+use shoal_model::rpc::RpcError;
+use shoal_model::stack_images::{StackHoldings, StackLeftovers};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// A build has at least this long to be deployed, whatever the settings are. On a full disk, nothing has longer.
+const GRACE: Duration = Duration::from_hours(1);
+/// The time between two rounds is the time for which images are kept, within these bounds.
+const PERIOD_MIN: Duration = Duration::from_secs(1);
+const PERIOD_MAX: Duration = Duration::from_mins(10);
+
+/// The steps, cache mounts and kept contexts of stacks in this node's build cache.
+pub trait StackCaches: Send + Sync {
+    /// The stacks that have entries, each with the time at which one was last used.
+    fn list(&self) -> BoxFuture<'_, BTreeMap<String, Timestamp>>;
+
+    /// Removes the entries of `stack` that were not used after `used`.
+    fn remove<'a>(&'a self, stack: &'a str, used: Timestamp) -> BoxFuture<'a, ()>;
+}
+
+/// Something that can be left over. A build that uses it changes its time, and so makes it a new item.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Item {
+    Image { id: Digest, tagged: Option<Timestamp> },
+    Cache { stack: String, used: Timestamp },
+}
+
+/// What the leader has said about an item so far.
+#[derive(Clone, Copy, Default)]
+struct Verdicts {
+    was_needed: bool,
+    /// How long it has been left over without a break. It is zero after the first such answer.
+    left_over: Option<Duration>,
+}
+
+/// The leader's answers about all items. Pure.
+#[derive(Default)]
+struct Tally(BTreeMap<Item, Verdicts>);
+
+impl Tally {
+    /// Counts one answer, which says of each item whether it is left over. Returns those whose removal is due.
+    fn count(&mut self, answer: Vec<(Item, bool)>, period: Duration, keep: Duration) -> Vec<Item> {
+        let before = std::mem::take(&mut self.0);
+        let mut due = Vec::new();
+        for (item, is_left_over) in answer {
+            let old = before.get(&item).copied().unwrap_or_default();
+            let time = old.left_over.map_or(Duration::ZERO, |time| time + period);
+            let wait = if old.was_needed { keep } else { keep.max(GRACE) };
+            // A single answer could be older than a deployment that has just begun.
+            if is_left_over && !time.is_zero() && time >= wait {
+                due.push(item.clone());
+            }
+            let was_needed = old.was_needed || !is_left_over;
+            self.0.insert(item, Verdicts { was_needed, left_over: is_left_over.then_some(time) });
+        }
+        due
+    }
+}
+
+/// The clean-up of one node.
+pub(super) struct Sweeper {
+    engine: EngineHandle,
+    keep: Duration,
+    pub(super) caches: OnceLock<Box<dyn StackCaches>>,
+}
+
+impl Sweeper {
+    pub(super) fn new(engine: EngineHandle, keep: Duration) -> Self {
+        Self { engine, keep, caches: OnceLock::new() }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(&self, link: &Link, controller: &ImageController) {
+        let period = self.keep.clamp(PERIOD_MIN, PERIOD_MAX);
+        let mut tally = Tally::default();
+        loop {
+            tokio::time::sleep(period).await;
+            let answer = match self.ask(link).await {
+                Ok(answer) => answer,
+                Err(err) => {
+                    tracing::debug!(%err, "no leader tells what stacks have left over");
+                    continue;
+                }
+            };
+            let keep = if controller.is_pressed() { self.keep.min(GRACE) } else { self.keep };
+            for item in tally.count(answer, period, keep) {
+                self.remove(item).await;
+            }
+        }
+    }
+
+    /// All items of this node, and whether each is left over. A node without any asks nothing.
+    async fn ask(&self, link: &Link) -> Result<Vec<(Item, bool)>, RpcError> {
+        let store = self.engine.image_store().clone();
+        let images = blocking(move || store.stack_images()).await?;
+        let caches = match self.caches.get() {
+            Some(caches) => caches.list().await,
+            None => BTreeMap::new(),
+        };
+        if images.is_empty() && caches.is_empty() {
+            return Ok(Vec::new());
+        }
+        let held =
+            StackHoldings { images: images.clone(), caches: caches.keys().cloned().collect() };
+        let found: StackLeftovers = link.ask(ImageRequest::Leftovers(held)).await?;
+        let images = images.into_iter().map(|image| {
+            let is_left_over = found.images.contains(&image.id);
+            (Item::Image { id: image.id, tagged: image.tagged }, is_left_over)
+        });
+        let caches = caches.into_iter().map(|(stack, used)| {
+            let is_left_over = found.caches.contains(&stack);
+            (Item::Cache { stack, used }, is_left_over)
+        });
+        Ok(images.chain(caches).collect())
+    }
+
+    async fn remove(&self, item: Item) {
+        match item {
+            Item::Image { id, tagged } => self.remove_image(&id, tagged).await,
+            Item::Cache { stack, used } => {
+                if let Some(caches) = self.caches.get() {
+                    caches.remove(&stack, used).await;
+                }
+            }
+        }
+    }
+
+    async fn remove_image(&self, id: &Digest, tagged: Option<Timestamp>) {
+        let image = id.to_string();
+        let is_unchanged = self.engine.image_inspect(&image).is_ok_and(|now| now.tagged == tagged);
+        if !is_unchanged || self.engine.image_store().is_in_use(id) {
+            return;
+        }
+        // Only force removes an image with several tags. It still leaves one that has a child or a running container.
+        let how = Removal { force: true, keep_parents: true, ..Removal::default() };
+        match self.engine.image_remove(&image, how).await {
+            Ok(_) => tracing::info!(image, "an image that a stack has left over was removed"),
+            Err(err) => tracing::debug!(image, err = %chain(&err), "a stack's image stays"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each character is the answer of one round of half an hour: `n` for needed, `l` for left over, and `L` for left over
+    /// after a new build. Returns the first round after which the item is due.
+    fn due_after(answers: &str, keep_hours: u64) -> Option<usize> {
+        let mut tally = Tally::default();
+        let mut builds = 0;
+        answers.chars().position(|answer| {
+            builds += i64::from(answer == 'L');
+            let item = Item::Cache { stack: "shop".to_owned(), used: Timestamp(builds) };
+            let keep = Duration::from_hours(keep_hours);
+            !tally.count(vec![(item, answer != 'n')], GRACE / 2, keep).is_empty()
+        })
+    }
+
+    #[test]
+    fn an_item_goes_after_it_was_left_over_for_the_whole_time() {
+        assert_eq!(due_after("nllllll", 2), Some(5));
+        assert_eq!(due_after("nllllnllll", 2), None);
+        assert_eq!(due_after("nllllLlll", 2), None);
+        assert_eq!(due_after("nnnnnnnn", 0), None);
+    }
+
+    #[test]
+    fn one_answer_removes_nothing() {
+        assert_eq!(due_after("nll", 0), Some(2));
+    }
+
+    #[test]
+    fn a_build_has_an_hour_to_be_deployed_and_so_has_all_after_a_restart() {
+        assert_eq!(due_after("llll", 0), Some(2));
+        assert_eq!(due_after("nLlll", 0), Some(3));
+    }
+}
