@@ -7,7 +7,7 @@ use crate::edge::exchange::{self, Answer};
 use crate::edge::listener::{Client, Listener};
 use crate::edge::port::{self, PortOptions};
 use crate::edge::table::Table;
-use crate::edge::tunnel::TunnelClients;
+use crate::edge::tunnel::{TunnelClients, is_for_one_request};
 use crate::handover::{OpenStreams, Parking};
 use crate::ops::{AuditOps, ControlOps, ImageOps, LifecycleOps, StatusOps};
 use crate::routes;
@@ -212,10 +212,11 @@ impl Serving {
         let serve = async move {
             match is_http2(&stream, &admitted, &api.stopping).await {
                 Some(false) => {
+                    let mut http = connections::http(IDLE_MAX);
+                    http.keep_alive(!is_for_one_request(&api.caller));
                     let answer: Answer = Arc::new(move |request| {
                         exchange::answer(table.clone(), api.clone(), request).boxed()
                     });
-                    let http = connections::http(IDLE_MAX);
                     exchange::serve_connection(stream, http, admitted, parking, answer).await;
                 }
                 // Like an upgraded connection, a gRPC connection does not count towards the limit.

@@ -128,6 +128,7 @@ pub(crate) async fn route(table: Table, api: Api, mut request: Request) -> ApiRe
     let uri = request.uri().clone();
     if let Some(confinement) = api.caller.confinement.clone() {
         let method = request.method().clone();
+        tunnel::require_one_answer(&api.caller, request.headers())?;
         tunnel::require_purpose(api.caller.purpose, &method, uri.path())?;
         tunnel::confine(api.engine()?, confinement, &method, uri.path()).await?;
     }

@@ -5,7 +5,7 @@ use super::listener::Client;
 use crate::caller::{Caller, Confinement, Permission};
 use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, header};
 use shoal_engine::EngineHandle;
 use shoal_model::error::printable;
 use shoal_model::reach::{Purpose, ReachRequest, Target};
@@ -163,6 +163,21 @@ impl TunnelClients {
             }
         }
     }
+}
+
+/// Whether the caller's connection is a tunnel that ends after one request. The manager reads only the start of the
+/// node's first answer, and must see each refusal for its audit log. Only root opens other tunnels.
+pub(crate) fn is_for_one_request(caller: &Caller) -> bool {
+    caller.purpose.is_some() || matches!(caller.confinement, Some(Confinement::Builds(Some(_))))
+}
+
+/// Refuses a request in such a tunnel if the status 100 would come before its answer.
+pub(crate) fn require_one_answer(caller: &Caller, headers: &HeaderMap) -> ApiResult<()> {
+    if is_for_one_request(caller) && headers.contains_key(header::EXPECT) {
+        let text = "a request in a tunnel can't have the header `Expect`: leave it out";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
+    Ok(())
 }
 
 /// Refuses a request that does not serve the purpose of its tunnel, so that the manager's audit record is true.

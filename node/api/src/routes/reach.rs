@@ -147,7 +147,7 @@ async fn builder_tunnel(
     let halves = open(&api, node.id, ReachTask(request)).await.map_err(|err| {
         ApiError::unavailable(format!("cannot reach the builder of node `{name}`: {err}"))
     })?;
-    Ok(switch(&api, upgrade, halves, None))
+    Ok(switch(&api, upgrade, halves, Some(api.audit.clone())))
 }
 
 fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
@@ -157,7 +157,7 @@ fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
     Ok(hyper::upgrade::on(request))
 }
 
-/// `trail` is given for a tunnel to a task's API, in which the node may refuse the request.
+/// `trail` is given for a tunnel to a node's API, in which the node may refuse the request.
 fn switch(
     api: &Api,
     upgrade: OnUpgrade,
@@ -209,15 +209,19 @@ async fn join(
     }
 }
 
-/// Whether the node's first answer in a tunnel has the status 403. `None` until `start` has enough of it.
+/// Whether the node's first answer in a tunnel has the status 403. `None` until `start` has enough of it. Only root's
+/// tunnels can have a second answer.
 fn begins_with_refusal(start: &mut Vec<u8>, bytes: &[u8]) -> Option<bool> {
     const LENGTH_BYTES: usize = 4;
-    const REFUSAL: &[u8] = b"HTTP/1.1 403";
+    // The client chooses the version.
+    const VERSION_BYTES: usize = "HTTP/1.1".len();
+    const REFUSAL: &[u8] = b" 403";
+    const STATUS_AT: usize = LENGTH_BYTES + VERSION_BYTES;
     // Before the first frame of data there are only those that confirm the client's frames, and all their bits are set.
     let is_before = start.is_empty();
     let data = bytes.iter().skip_while(|byte| is_before && **byte == u8::MAX);
-    start.extend(data.take(LENGTH_BYTES + REFUSAL.len()));
-    start.get(LENGTH_BYTES..LENGTH_BYTES + REFUSAL.len()).map(|status| status == REFUSAL)
+    start.extend(data.take(STATUS_AT + REFUSAL.len()));
+    start.get(STATUS_AT..STATUS_AT + REFUSAL.len()).map(|status| status == REFUSAL)
 }
 
 /// Copies one direction of a tunnel. Errors are dropped, because both ends notice a failure by themselves.

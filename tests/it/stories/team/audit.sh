@@ -82,6 +82,14 @@ is 'anna exec shop_web.1 ok anna attach shop_web.run ok' distinct --kind termina
 is 'anna copy in shop_web.1 ok anna copy out shop_web.1 ok' distinct --kind copy
 refused admin as anna shoal svc exec --privileged shop_web true
 soon is 'exec shop_web.1 refused by the node' field '{{.Action}} {{.Object}} {{.Outcome}} {{.Reason}}' --kind terminal
+# No refusal hides behind another answer, or behind another version of HTTP.
+archive="/containers/$(as anna api /shoal/v1/tasks/shop_web | python3 -c 'import json, sys; print(json.load(sys.stdin)["ContainerID"])')/archive?path=/etc"
+in_tunnel() { remote python3 "${0%/*}/tunnel.py" "$port_address" "$team/ca.pem" "$token" shop_web "$@"; }
+is 200 in_tunnel "HEAD $archive HTTP/1.1" "PUT $archive HTTP/1.1"
+is 200 in_tunnel "HEAD $archive HTTP/1.0"$'\r\nConnection: keep-alive' "PUT $archive HTTP/1.1"
+is 403 in_tunnel "PUT $archive HTTP/1.0"
+is 403 in_tunnel "HEAD $archive HTTP/1.1"$'\r\nExpect: 100-continue'
+soon is 'ci copy out shop_web.1 refused ci copy out shop_web.1 refused' told --user ci --outcome refused --action 'copy out'
 is 'anna forward port shop_web.1:80 ok' told --kind tunnel --object shop_web
 
 # Root's own containers, secrets that are handed out, and a stream that fails after its status 200.

@@ -247,6 +247,7 @@ other_builder() {
     shoal stack allow shop --image private
     has 'on node worker1' try --platform "linux/$narrow" -t allowed
     refused "a build for a stack can't have" try --platform "linux/$narrow" --network host
+    soon has 'by the node' shoal audit --user dan --outcome refused -n 1 --format '{{.Reason}}'
 }
 
 for scene; do "$scene"; done
