@@ -2,7 +2,9 @@
 
 use crate::client::Archive;
 use crate::error::{Result, blocking, invalid};
-use crate::files::{Fetcher, Origin, Place, Supply, read_rules, read_text, selection};
+use crate::files::{
+    Fetcher, Origin, Place, Supply, blame_context, read_rules, read_text, selection,
+};
 use crate::options::{BuildOptions, NamedContext};
 use shoal_tree::budget::Budget;
 use shoal_tree::{IgnoreRules, Root, normal, path_of};
@@ -86,7 +88,7 @@ impl Context {
             let is_git = files.origin == Origin::Git;
             let budget = options.budget.clone();
             blocking("read the build context", move || {
-                exclude(&root, &name, rules, is_git, &budget)
+                exclude(&root, &name, rules, is_git, &budget).map_err(blame_context)
             })
             .await?;
         }

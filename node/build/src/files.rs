@@ -7,6 +7,7 @@ use crate::fetch;
 use crate::options::BuildOptions;
 use crate::origin;
 use crate::workspace::{Scratch, Workspace, private_dir, set_access};
+use nix::errno::Errno;
 use shoal_engine::EngineHandle;
 use shoal_image::{Algorithm, ChunkReader, Reach};
 use shoal_tree::budget::Budget;
@@ -229,9 +230,38 @@ fn unpack(tar: &mut dyn BufRead, scratch: Scratch) -> io::Result<Files> {
     set_access(&dir, (0, 0), 0o755)?;
     let root = Root::open(&dir)?;
     let mut extractor = Extractor::new(&root, Path::new("/"), Clash::Replace);
-    read_archive(tar, &mut |entry, data| extractor.put(Entry { uid: 0, gid: 0, ..entry }, data))?;
-    extractor.finish()?;
+    read_archive(tar, &mut |entry, data| extractor.put(Entry { uid: 0, gid: 0, ..entry }, data))
+        .and_then(|()| extractor.finish())
+        .map_err(blame_context)?;
     Ok(Files { root: root.into(), origin: Origin::Archive, _dir: scratch })
+}
+
+/// Marks an error as the client's if the names and entries of its context can cause it. Others, such as a full disk,
+/// stay the node's.
+pub(crate) fn blame_context(err: io::Error) -> io::Error {
+    const CAUSES: [Errno; 11] = [
+        Errno::ENOENT,
+        Errno::ENOTDIR,
+        Errno::EISDIR,
+        Errno::EEXIST,
+        Errno::ENOTEMPTY,
+        Errno::EINVAL,
+        Errno::ENAMETOOLONG,
+        Errno::ELOOP,
+        Errno::EMLINK,
+        Errno::EFBIG,
+        // A hard link to a directory.
+        Errno::EPERM,
+    ];
+    // An error that names its file has kept only its kind.
+    let is_cause = |errno: &Errno| io::Error::from(*errno).kind() == err.kind();
+    // No system call fails with these two. They come from decompressing and parsing.
+    let is_unreadable = matches!(err.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::Other);
+    if is_unreadable || CAUSES.iter().any(is_cause) {
+        io::Error::new(io::ErrorKind::InvalidData, shoal_model::error::chain(&err))
+    } else {
+        err
+    }
 }
 
 pub(crate) fn read_rules(
@@ -243,7 +273,7 @@ pub(crate) fn read_rules(
 }
 
 pub(crate) fn read_text(root: &Root, name: &str) -> io::Result<Option<String>> {
-    match root.read(Path::new(name), TEXT_BYTES_MAX + 1)? {
+    match root.read(Path::new(name), TEXT_BYTES_MAX + 1).map_err(blame_context)? {
         Some(bytes) if bytes.len() as u64 > TEXT_BYTES_MAX => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             format!("`{name}` is larger than {TEXT_BYTES_MAX} bytes"),

@@ -5,6 +5,7 @@
 use crate::cache::{Cache, Record};
 use crate::client::Archive;
 use crate::error::{BuildError, Result, blocking, failed, invalid};
+use crate::files::blame_context;
 use crate::key::in_stack;
 use crate::workspace::{Scratch, private_dir};
 use shoal_delta::{Applied, Base, DeltaError};
@@ -39,7 +40,8 @@ pub(crate) async fn receive(
     delta: Archive,
 ) -> Result<Archive> {
     let key = key(stack, name);
-    let new = Record { is_context: true, ..Record::new(stack, &format!("local source for {name}")) };
+    let new =
+        Record { is_context: true, ..Record::new(stack, &format!("local source for {name}")) };
     // Nothing prunes an entry while a copy of its record exists.
     let _in_use = cache.touch(&key, Some(new)).await;
     let dir = cache.mount_dir(&key);
@@ -55,7 +57,7 @@ pub(crate) async fn receive(
     });
     let (file, bytes) = replaced.await?.map_err(|err| match err {
         DeltaError::Stale => BuildError::StaleContext,
-        DeltaError::Io(err) => failed(RECEIVING)(err),
+        DeltaError::Io(err) => failed(RECEIVING)(blame_context(err)),
         DeltaError::Malformed | DeltaError::TooLarge(_) => invalid(err),
     })?;
     cache.measure_mount(&key).await?;

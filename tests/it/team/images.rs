@@ -18,7 +18,12 @@ fn root_a_deployer_builds_and_runs_its_own_images_and_reaches_no_others() {
             registry.push("app", tag, &[noise_layer(&format!("noise{tag}"), 1_000).0]);
         }
         let variables = [("PRIVATE", REGISTRY.to_owned()), ("PUBLIC", PUBLIC_REGISTRY.to_owned())];
-        tell(test, "team/images names caches options network registries", &variables).await;
+        tell(
+            test,
+            "team/images names caches options contexts turns network registries",
+            &variables,
+        )
+        .await;
         registry.stop(test).await;
     });
 }

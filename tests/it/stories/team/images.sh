@@ -127,6 +127,38 @@ options() {
     has 'only an admin builds with BuildKit' as dan api '/build?version=2&stack=shop' -X POST
 }
 
+# A malformed context is the client's fault.
+contexts() {
+    python3 - <<'END'
+import io, tarfile
+from tarfile import DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
+for name, entries in {
+    "missing": [("a", LNKTYPE, "nowhere")],
+    "folder": [("d", DIRTYPE, ""), ("a", LNKTYPE, "d")],
+    "below": [("f", REGTYPE, ""), ("f/a", REGTYPE, "")],
+    "over": [("d/a", REGTYPE, ""), ("d", REGTYPE, "")],
+    "loop": [("l", SYMTYPE, "l"), ("l/a", REGTYPE, "")],
+    "long": [("n" * 300, REGTYPE, "")],
+    "empty-link": [("l", SYMTYPE, "")],
+    "dockerfile": [("Dockerfile", SYMTYPE, "Dockerfile")],
+}.items():
+    with tarfile.open(f"bad-{name}.tar", "w") as archive:
+        for path, kind, target in entries:
+            entry = tarfile.TarInfo(path)
+            entry.type, entry.linkname = kind, target
+            archive.addfile(entry, io.BytesIO())
+END
+    printf '\x28\xb5\x2f\xfd damaged zstd' >bad-zstd.tar
+    printf '\x1f\x8b\x08' >bad-gzip.tar
+    local archive query
+    for archive in bad-*.tar; do
+        for query in '' '&delta=name'; do
+            is 400 as dan status_of "/build?stack=shop$query" -H 'Content-Type: application/x-tar' --data-binary "@$archive"
+        done
+    done
+    lacks internal shoal audit --user dan --action 'build image'
+}
+
 network() {
     local outside=${PUBLIC%:*} address
     for address in "$outside" 169.254.169.254; do
