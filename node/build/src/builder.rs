@@ -10,9 +10,10 @@ use crate::finish::{Built, build_all};
 use crate::import::{CachedStep, StepSource};
 use crate::job::{Job, Slot};
 use crate::kept_context;
-use crate::options::{BuildOptions, CachePlace, Progress};
+use crate::options::{BuildOptions, CachePlace, Progress, StepEvent};
 use crate::outline;
 use crate::plan::Plan;
+use crate::turns::{Turn, Turns};
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_dockerfile::Finding;
@@ -37,6 +38,7 @@ pub struct Builder {
     /// Read when it is first needed.
     cache: OnceCell<Cache>,
     neighbours: OnceLock<Arc<dyn StepSource>>,
+    turns: Turns,
 }
 
 /// A build whose context has arrived and whose Dockerfile is well-formed.
@@ -110,6 +112,7 @@ impl Builder {
             recovered: OnceCell::new(),
             cache: OnceCell::new(),
             neighbours: OnceLock::new(),
+            turns: Turns::of_machine(),
         }
     }
 
@@ -229,6 +232,17 @@ impl Builder {
         }
     }
 
+    /// The turn of a build for a stack. Its client is told if it has to wait.
+    async fn turn(&self, build: &Build, progress: &mpsc::Sender<Progress>) -> Result<Option<Turn>> {
+        let Some(stack) = build.options.stack() else { return Ok(None) };
+        if let Some(turn) = self.turns.try_take(stack) {
+            return Ok(Some(turn));
+        }
+        let event = StepEvent::Waiting("Waiting for other builds on this node to end".to_owned());
+        progress.send(Progress { step: 0, event }).await.map_err(|_| BuildError::Cancelled)?;
+        Ok(Some(self.turns.take(stack).await))
+    }
+
     /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its containers before it ends.
     ///
     /// The Dockerfile decides how much a build computes, so no part of it runs on the threads of the caller's runtime.
@@ -251,6 +265,8 @@ impl Builder {
         cancel: CancellationToken,
     ) -> BoxFuture<'_, Result<Built>> {
         Box::pin(async move {
+            let turn = cancel.run_until_cancelled(self.turn(&build, &progress)).await;
+            let _turn = turn.ok_or(BuildError::Cancelled)??;
             cancel
                 .run_until_cancelled(self.enforce(&build))
                 .await

@@ -12,6 +12,7 @@
 //!   with other caches.
 //! * `kept_context` keeps the last context of a far client in that cache, so that it sends only what has changed.
 //! * `confine` keeps a build to one stack, and `origin` decides which images of the node a build may take.
+//!   `turns` bounds how many such builds run at once.
 //! * `attest`, `provenance` and `materials` make provenance and SBOMs.
 //! * `outline` answers `--call`, without any I/O.
 //! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no state on disk. See
@@ -63,6 +64,7 @@ mod solve;
 mod source_info;
 mod sources;
 mod stage;
+mod turns;
 mod workspace;
 
 pub use builder::{Build, Builder};

@@ -293,6 +293,8 @@ pub struct Progress {
 /// An event in a build step.
 #[derive(Debug)]
 pub enum StepEvent {
+    /// The build has not begun, for this reason.
+    Waiting(String),
     /// In a build for several platforms, the steps that follow are for this one.
     Platform(Platform),
     /// `of` is the number of the last instruction that may be needed.

@@ -72,6 +72,7 @@ impl Steps {
                 }
             }
             StepEvent::Warning(words) => self.warnings.push(words.to_owned()),
+            StepEvent::Waiting(words) => self.lasting.extend([words.as_str(), "\n"]),
             StepEvent::Finished => self.finish(id, now, None),
         }
     }

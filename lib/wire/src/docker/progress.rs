@@ -113,4 +113,6 @@ pub enum StepEvent {
     Output(String),
     Warning(String),
     Finished,
+    /// The build has not begun, for this reason.
+    Waiting(String),
 }

@@ -378,6 +378,7 @@ fn step_message(Progress { step, event }: Progress) -> Option<Message> {
         }
         StepEvent::UnusedArgs(names) => wire::StepEvent::Warning(unused_args(&names)),
         StepEvent::Warning(text) => wire::StepEvent::Warning(text),
+        StepEvent::Waiting(text) => wire::StepEvent::Waiting(text),
         StepEvent::Finished(_) => wire::StepEvent::Finished,
         StepEvent::Removed(_) | StepEvent::StageFinished(_) => return None,
     };
@@ -406,6 +407,7 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Mess
         }
         StepEvent::UnusedArgs(names) => format!("[Warning] {}\n", unused_args(&names)),
         StepEvent::Warning(text) => format!("[Warning] {text}\n"),
+        StepEvent::Waiting(text) => format!("{text}\n"),
         StepEvent::Finished(id) => format!(" ---> {}\n", id.short()),
         StepEvent::Output(chunk) => match (chunk.stream, String::from_utf8_lossy(&chunk.bytes)) {
             (StdStream::Stdout, text) => text.into_owned(),

@@ -177,7 +177,7 @@ impl Display {
                 vertex.print(StdStream::Stderr, format!("ONBUILD {text}\n").as_bytes());
             }
             (StepEvent::Warning(text), Some(vertex)) => vertex.warn(&text),
-            (StepEvent::Warning(text), None) => {
+            (StepEvent::Warning(text) | StepEvent::Waiting(text), None) => {
                 let mut vertex = Vertex::start(&self.job, "[internal] warning".to_owned());
                 vertex.warn(&text);
                 vertex.finish(None);

@@ -159,6 +159,28 @@ END
     lacks internal shoal audit --user dan --action 'build image'
 }
 
+# The builds of one stack beyond its share wait, and hold up nobody else.
+turns() {
+    local number share=$(($(nproc) > 4 ? $(nproc) / 2 : 2)) builds=()
+    dockerfile 'FROM busybox' 'ARG NUMBER' 'RUN until [ -e /go ]; do sleep 0.1; done'
+    for number in $(seq $((share + 1))); do
+        try --build-arg "NUMBER=$number" >"turn-$number.log" 2>&1 &
+        builds+=($!)
+    done
+    soon has 'Waiting for other builds' sh -c 'cat turn-*.log'
+    soon is "$share" lines steps
+    lacks Waiting bob build --stack bank app
+    soon release_steps $((share + 1))
+    for number in "${builds[@]}"; do wait "$number"; done
+}
+steps() { shoal ps -q --filter network=shoal-builds; }
+# Lets the running steps end, and succeeds once so many builds have.
+release_steps() {
+    local step
+    for step in $(steps); do shoal exec "$step" touch /go || true; done
+    is "$1" lines grep -l 'Successfully built' turn-*.log
+}
+
 network() {
     local outside=${PUBLIC%:*} address
     for address in "$outside" 169.254.169.254; do

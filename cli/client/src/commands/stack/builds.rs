@@ -306,6 +306,10 @@ impl Watcher {
                 self.running.insert(*number, printable(&title, LINE_CHARS_MAX));
             }
             Some((number, StepEvent::Finished)) => drop(self.running.remove(number)),
+            // Neither the log nor the board is shown, and nothing else would explain the silence.
+            Some((_, StepEvent::Waiting(_))) if self.sign_at.is_some() => {
+                eprintln!("{}", self.last_line)
+            }
             _ => {}
         }
         let rows = self.running.values().chain([&self.last_line]);
