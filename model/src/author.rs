@@ -1,6 +1,7 @@
 //! Who has asked for a change.
 
-use crate::NodeId;
+use crate::codec::Added;
+use crate::{IdentityId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -14,6 +15,9 @@ pub struct Author {
     pub node_id: NodeId,
     /// The name that the node had at the time. Empty for a login, whose name means the same on every node.
     pub node_name: String,
+    /// The identity of a user who is no admin. What the leader does for it later is held to its rights at that time.
+    #[serde(default, with = "Added::<9, 800>")]
+    pub deployer: Option<IdentityId>,
 }
 
 impl Author {

@@ -1,6 +1,7 @@
 //! The earlier specs of a service.
 
-use crate::{Author, ServiceSpec, Timestamp, codec};
+use crate::codec::Added;
+use crate::{Author, IdentityId, ServiceSpec, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -22,6 +23,10 @@ pub struct History {
     pub author: Option<Arc<Author>>,
     /// Oldest first.
     pub earlier: Vec<SpecVersion>,
+    /// Set by the store if the last user to change the spec was no admin. It outlasts the versions that the cluster makes
+    /// itself, and those that only bring new data of a secret.
+    #[serde(default, with = "Added::<9, 801>")]
+    pub deployer: Option<IdentityId>,
 }
 
 /// One version of a spec.

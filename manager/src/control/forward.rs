@@ -196,6 +196,9 @@ impl ControlApi {
             } else {
                 state.node_name(forwarder)
             },
+            deployer: credential
+                .filter(|_| !access.is_admin())
+                .and_then(|id| Some(state.credential(id)?.identity_id)),
         });
         let mut context = Context { author: author.map(Arc::new), ..self.context.clone() };
         if !access.is_admin() {

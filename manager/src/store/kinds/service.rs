@@ -12,7 +12,7 @@ use crate::store::{images, placement, routes};
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::ServiceVip;
 use shoal_model::volume::SlotKey;
-use shoal_model::{Author, NetworkId, Service, ServiceMode, Volume, VolumeId};
+use shoal_model::{Author, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -86,6 +86,15 @@ impl Indexed for Service {
     }
 }
 
+/// Whether two specs differ in nothing but the revisions of their secrets and configs.
+fn has_only_new_data(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut renewed = old.clone();
+    for (used, now) in renewed.task.container.secrets.iter_mut().zip(&new.task.container.secrets) {
+        used.revision = now.revision;
+    }
+    renewed == *new
+}
+
 impl Rules for Service {
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Service(self.id);
@@ -102,6 +111,13 @@ impl Rules for Service {
     fn sign(&mut self, author: &Arc<Author>, before: Option<&Self>) {
         if before.is_none_or(|before| before.history.replaced != self.history.replaced) {
             self.history.author = Some(Arc::clone(author));
+            // An admin who replaces a secret has not looked at the specs that use it.
+            let stays = self.history.deployer.is_some()
+                && author.deployer.is_none()
+                && before.is_some_and(|before| has_only_new_data(&before.spec, &self.spec));
+            if !stays {
+                self.history.deployer = author.deployer;
+            }
         }
     }
 
