@@ -107,6 +107,11 @@ pub enum TemplateError {
          replica runs: use .Task.Slot, or `--mode global`"
     )]
     VolumeOfNode,
+    #[error(
+        "`{name}` gives no name of a volume: set the labels that it names, and use no placeholder in \
+         their values"
+    )]
+    VolumeName { name: String },
 }
 
 /// The values of a spec's placeholders exceed their budget, or a template fails with the values of one task.
@@ -459,12 +464,60 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
         check_use_of_node(text, &made)?;
         *text = made;
     }
+    for mount in &mut example.mounts {
+        if let MountKind::Volume { name, .. } = &mut mount.kind {
+            *name = example_volume_name(name, service, &mut budget)?;
+        }
+    }
     let one = |_: Placeholder<'_>| Some("1".to_owned());
     budget.fill(texts_mut(&mut example), &one, None)?;
     let of_node = |it: Placeholder<'_>| one(it).filter(|_| it.is_of_node());
     let settings = volume_texts_mut(&mut example, false);
     budget.fill(settings, &of_node, None)?;
     Ok(Some(example))
+}
+
+/// The name of a volume with the values that `service` itself gives: its name and its labels. Other placeholders stay.
+///
+/// # Errors
+/// The values have more than [`VALUES_BYTES_MAX`].
+pub fn volume_name(name: &str, service: &ServiceSpec) -> Result<String, TooLarge> {
+    let mut made = name.to_owned();
+    let value = |it: Placeholder<'_>| value_in_spec(it, service);
+    Budget(VALUES_BYTES_MAX).fill(std::iter::once(&mut made), &value, None)?;
+    Ok(made)
+}
+
+fn value_in_spec(placeholder: Placeholder<'_>, service: &ServiceSpec) -> Option<String> {
+    match placeholder {
+        Placeholder::ServiceName => Some(service.name.clone()),
+        Placeholder::ServiceLabel(key) => Some(service.labels.get(key).cloned().unwrap_or_default()),
+        _ => None,
+    }
+}
+
+/// The name that a volume of the first task gets, in the rounds of [`remade`]. The name of a volume becomes that of a
+/// folder, so it has the real values of the spec.
+fn example_volume_name(
+    name: &str,
+    service: &ServiceSpec,
+    budget: &mut Budget,
+) -> Result<String, TemplateError> {
+    let of_task = |it: Placeholder<'_>| match it {
+        Placeholder::TaskSlot => Some("1".to_owned()),
+        _ if it.is_of_node() => None,
+        _ => value_in_spec(it, service).or_else(|| Some(it.longest(service))),
+    };
+    let is_global = service.mode == ServiceMode::Global;
+    let of_node = |it: Placeholder<'_>| (is_global && it.is_of_node()).then(|| "node".to_owned());
+    let mut made = name.to_owned();
+    budget.fill(std::iter::once(&mut made), &of_task, None)?;
+    budget.fill(std::iter::once(&mut made), &of_node, None)?;
+    // Without a name the volume would be anonymous, and lose its data with its task.
+    if made.contains(OPEN) || (made.is_empty() && !name.is_empty()) {
+        return Err(TemplateError::VolumeName { name: crate::error::printable(name, 255) });
+    }
+    Ok(made)
 }
 
 /// A template runs before its task has a node, so it can only print the fields of `.Node`, for [`for_node`] to find in

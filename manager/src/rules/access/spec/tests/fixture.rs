@@ -84,12 +84,20 @@ impl Fixture {
 
     /// Creates the service, or updates it.
     pub(super) fn add_service(&mut self, spec: &ServiceSpec) {
+        self.apply(self.writes_for(spec).unwrap());
+    }
+
+    /// Why not even an admin can give a service this spec; empty if it can.
+    pub(super) fn refusal_of_admin(&self, spec: &ServiceSpec) -> String {
+        self.writes_for(spec).err().map(|failure| failure.error.message).unwrap_or_default()
+    }
+
+    fn writes_for(&self, spec: &ServiceSpec) -> Result<Vec<StoreAction>, Failure> {
         let (state, now) = (&self.state, Timestamp(1));
-        let actions = match state.service_by_name(&spec.name) {
+        match state.service_by_name(&spec.name) {
             Some(stored) => service::update(state, stored, spec.clone(), false, now),
             None => service::creation(state, ServiceId::from_bits(self.fresh()), spec, now),
-        };
-        self.apply(actions.unwrap());
+        }
     }
 
     pub(super) fn allow(&mut self, entry: Allowed) {

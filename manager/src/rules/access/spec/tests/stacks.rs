@@ -286,3 +286,22 @@ fn a_volume_keeps_the_repository_that_an_admin_has_given_it() {
     fixture.add_service(&report);
     fixture.refuses("give commands", backed_up("shop_data", policy));
 }
+
+#[test]
+fn the_name_of_a_volume_is_validated_with_the_values_of_its_service() {
+    let fixture = Fixture::new();
+    let create = |name: &str, label: &str| {
+        let mut spec = web(mounting(volume(name)));
+        spec.labels.extend(labels(&[("y", label)]));
+        fixture.refusal_of_admin(&spec)
+    };
+    let labelled = "shop_q{{.Service.Labels.y}}";
+    has(&create(labelled, "/../bank_data"), "`shop_q/../bank_data` is not a valid volume name");
+    has(&create(labelled, "{{.Task.Slot}}"), "gives no name of a volume");
+    has(&create(labelled, "{{.Node.Hostname}}"), "gives no name of a volume");
+    has(&create("{{.Service.Labels.y}}", ""), "gives no name of a volume");
+    has(&create("{{.Task.Slot}}", ""), "`1` is not a valid volume name");
+    for name in [labelled, "{{.Service.Name}}", "{{.Service.Labels.y}}", "{{.Task.Name}}"] {
+        assert_eq!(create(name, "eu"), "", "{name}");
+    }
+}
