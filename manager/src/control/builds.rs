@@ -4,7 +4,7 @@ use super::handler::{Call, Handler};
 use crate::rules::Failure;
 use crate::rules::platforms::plan_build;
 use shoal_model::control::BuildPlan;
-use shoal_model::control::request::PlanBuilds;
+use shoal_model::control::request::{MayBuild, PlanBuilds};
 use std::collections::BTreeSet;
 
 /// The most builds, platforms and services of one request, in all.
@@ -28,5 +28,12 @@ impl Handler for PlanBuilds {
             }
         }
         Ok(builds.iter().map(|build| plan_build(call.state, call.caller, build)).collect())
+    }
+}
+
+/// `rules::access` has refused whoever may not.
+impl Handler for MayBuild {
+    async fn handle(self, _: Call<'_>) -> Result<(), Failure> {
+        Ok(())
     }
 }

@@ -127,6 +127,7 @@ impl Context {
             ControlRequest::PlanChanges(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RebalanceServices(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanRebalance(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::MayBuild(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanBuilds(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanDrain(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanNodeLoss(it) => it.handle(call).await?.into_frames(),

@@ -631,6 +631,8 @@ requests! {
         user: Option<String>,
         session: CredentialDigest,
     } -> crate::access::oidc::ProviderLogin;
+    /// Succeeds if the caller may build images for the stack of this name. Nothing is written.
+    MayBuild(String) -> ();
 }
 
 impl ControlRequest {

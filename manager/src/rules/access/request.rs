@@ -75,6 +75,8 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::RollBackStack(request) => stacks::deploy(sight, &request.name, request.id),
         Is::PromoteStack(request) => stacks::steer(sight, &request.0),
         Is::AbortStack(request) => stacks::steer(sight, &request.0),
+        // The services of the stack may run whatever its images are named.
+        Is::MayBuild(request) => stacks::open(sight, &request.0),
         Is::RemoveStack(request) => stacks::open(sight, &request.0),
 
         Is::RemoveVolume(request) => volumes::remove(sight, request.id),

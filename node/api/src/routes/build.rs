@@ -1,6 +1,6 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
-use super::image_rights::{build_scope, build_stack, is_confined, session_key};
+use super::image_rights::{build_scope, build_stack, cancel_if_locked, is_confined, session_key};
 use crate::caller::Permission::Write;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
@@ -64,7 +64,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn kept_context(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
     let BuildQuery { stack } = query(&uri)?;
-    let stack = build_stack(&api, stack.as_deref(), &[])?;
+    let stack = build_stack(&api, stack.as_deref(), &[]).await?;
     let fingerprints = api.builder.kept_context(stack.as_deref(), &name).await?;
     Ok(([(http::header::CONTENT_TYPE, "application/octet-stream")], fingerprints).into_response())
 }
@@ -79,11 +79,12 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let guard = job.cancel.clone().drop_guard();
     let session = solve::session(&api.buildkit, &job).await?;
     solve::complete(&mut options, &job, session.clone())?;
-    let stack = build_stack(&api, params.get("stack"), &options.names)?;
+    let stack = build_stack(&api, params.get("stack"), &options.names).await?;
     let first_name = options.names.first().map(shoal_image::Reference::familiar);
     api.audit.object(&first_name.unwrap_or_default(), stack.as_deref());
     if let Some(stack) = &stack {
         shoal_build::confine(&mut options, build_scope(&api, stack.clone()).await?)?;
+        cancel_if_locked(&api, stack, &job.cancel);
     }
     let source = source(&api, &job, stack.as_deref(), &params, request).await?;
     options.dockerfile_directory =

@@ -97,7 +97,7 @@ async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combi
     let names = tags.iter().map(|tag| shoal_engine::new_tag(tag)).collect::<Result<Vec<_>, _>>()?;
     let mut part_name =
         Reference::parse(PART_NAME).map_err(|err| ApiError::internal(err.to_string()))?;
-    let stack = build_stack(&api, call.query.stack.as_deref(), &names)?;
+    let stack = build_stack(&api, call.query.stack.as_deref(), &names).await?;
     let stack = stack.as_deref();
     if let Some(stack) = stack {
         names.iter().try_for_each(|name| shoal_build::check_name(stack, name))?;

@@ -11,9 +11,14 @@ use shoal_engine::EngineError;
 use shoal_image::{Image, Reach, Reference};
 use shoal_model::access::Role;
 use shoal_model::access::allowance::Allowed;
-use shoal_model::control::request::ListAllowances;
+use shoal_model::control::request::{ListAllowances, MayBuild};
 use shoal_model::rpc::RpcError;
 use shoal_model::stack_images::{self, BuildScope, REGISTRY, parse_unambiguous, stack_of};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// How often a deployer's build asks whether its stack has been locked.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether the caller is kept to the images of its stacks.
 pub(super) fn is_confined(api: &Api) -> bool {
@@ -37,8 +42,8 @@ pub(super) fn deploys(api: &Api, stack: Option<&str>) -> bool {
 }
 
 /// The stack that a build is for: the one that the caller has `named`, or else that of the image's first name. Only an
-/// admin builds for none.
-pub(super) fn build_stack(
+/// admin builds for none, or for one that is locked.
+pub(super) async fn build_stack(
     api: &Api,
     named: Option<&str>,
     names: &[Reference],
@@ -51,6 +56,9 @@ pub(super) fn build_stack(
             api.audit
                 .object(&names.first().map_or(stack.to_owned(), Reference::familiar), Some(stack));
             api.caller.access.require(Role::Deployer, Some(stack)).map_err(RpcError::from)?;
+            if !api.caller.is_admin() {
+                ask(api, MayBuild(stack.to_owned())).await?;
+            }
             Ok(Some(stack.to_owned()))
         }
         None if api.caller.is_admin() => Ok(None),
@@ -63,6 +71,27 @@ pub(super) fn build_stack(
             ),
         )),
     }
+}
+
+/// Cancels `build` once the caller may no longer build for `stack`. A deployer chooses how long its build takes, and so
+/// when the names move. The watch ends with the build.
+pub(super) fn cancel_if_locked(api: &Api, stack: &str, build: &CancellationToken) {
+    // The manager at the other end of a tunnel does the watching.
+    if api.caller.is_admin() || tunnel_scope(api).is_some() {
+        return;
+    }
+    let (api, stack, cancel) = (api.clone(), stack.to_owned(), build.clone());
+    let watch = async move {
+        while !cancel.is_cancelled() {
+            tokio::time::sleep(LOCK_CHECK_INTERVAL).await;
+            // Nobody locks a stack while there is no leader.
+            let answer = ask(&api, MayBuild(stack.clone())).await;
+            if answer.is_err_and(|err| err.status() == StatusCode::FORBIDDEN) {
+                cancel.cancel();
+            }
+        }
+    };
+    shoal_spawn::spawn(build.clone().run_until_cancelled_owned(watch));
 }
 
 /// The confinement of a build for a stack that [`build_stack`] has returned.

@@ -1,7 +1,7 @@
 //! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
 //! It also joins a client to the builder of another node.
 
-use super::image_rights::{build_scope, build_stack};
+use super::image_rights::{build_scope, build_stack, cancel_if_locked};
 use crate::audit_trail::Trail;
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
@@ -33,6 +33,7 @@ use std::pin::pin;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 use tokio_util::io::InspectReader;
+use tokio_util::sync::CancellationToken;
 
 const PASS_BYTES: usize = 64 << 10;
 
@@ -80,7 +81,7 @@ async fn tunnel(
         let place = format!("`{}` on node `{}`", task.name(), node.display_name());
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
     })?;
-    Ok(switch(&api, upgrade, halves, port.is_none().then(|| api.audit.clone())))
+    Ok(switch(api.stopping.child_token(), upgrade, halves, port.is_none().then(|| api.audit.clone())))
 }
 
 /// Refuses a node that would give everybody in a tunnel the rights of an admin.
@@ -125,7 +126,8 @@ async fn builder_tunnel(
 ) -> ApiResult {
     let upgrade = upgrade_of(&mut request)?;
     let BuildQuery { stack } = query(request.uri())?;
-    let target = match build_stack(&api, stack.as_deref(), &[])? {
+    let stack = build_stack(&api, stack.as_deref(), &[]).await?;
+    let target = match stack.clone() {
         Some(stack) => Target::StackBuilder(build_scope(&api, stack).await?),
         None => Target::Builder,
     };
@@ -147,7 +149,11 @@ async fn builder_tunnel(
     let halves = open(&api, node.id, ReachTask(request)).await.map_err(|err| {
         ApiError::unavailable(format!("cannot reach the builder of node `{name}`: {err}"))
     })?;
-    Ok(switch(&api, upgrade, halves, Some(api.audit.clone())))
+    let end = api.stopping.child_token();
+    if let Some(stack) = &stack {
+        cancel_if_locked(&api, stack, &end);
+    }
+    Ok(switch(end, upgrade, halves, Some(api.audit.clone())))
 }
 
 fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
@@ -157,16 +163,18 @@ fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
     Ok(hyper::upgrade::on(request))
 }
 
-/// `trail` is given for a tunnel to a node's API, in which the node may refuse the request.
+/// `trail` is given for a tunnel to a node's API, in which the node may refuse the request. `end` closes the tunnel, and is
+/// cancelled when that has closed.
 fn switch(
-    api: &Api,
+    end: CancellationToken,
     upgrade: OnUpgrade,
     halves: (ReadHalf, WriteHalf),
     trail: Option<Trail>,
 ) -> Response {
-    shoal_spawn::spawn(
-        api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves, trail)),
-    );
+    shoal_spawn::spawn(async move {
+        end.run_until_cancelled(join(upgrade, halves, trail)).await;
+        end.cancel();
+    });
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
     (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }

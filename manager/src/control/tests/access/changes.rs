@@ -13,7 +13,7 @@ use futures_util::StreamExt as _;
 use shoal_model::access::CredentialDigest;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
-    DeployStack, FindService, MayEnter, PlanChanges, RemoveNetwork, RemoveSecret, RemoveService,
+    DeployStack, FindService, MayBuild, MayEnter, PlanChanges, RemoveNetwork, RemoveSecret, RemoveService,
     RestoreVolumes, StageStack, UpdateService,
 };
 use shoal_model::control::{ControlRequest, WatchEvent, WatchKind, WatchRequest, WatchStart};
@@ -180,6 +180,16 @@ async fn no_part_of_a_plan_gets_past_the_lock_of_its_stack() {
         let refusal = send(&world, "dan", plan.into()).await.unwrap_err();
         assert!(refusal.message.contains("only admins can change or enter"), "{refusal}");
     }
+}
+
+#[tokio::test]
+async fn a_locked_stack_takes_no_build_of_a_deployer() {
+    let world = with_stacks(&[SHOP]).await;
+    let build = || MayBuild(SHOP.name.to_owned());
+    as_dan(&world, build()).await.unwrap();
+    world.ask(update(&world, WEB, |spec| spec.task.container.privileged = true)).await.unwrap();
+    let refusal = as_dan(&world, build()).await.unwrap_err();
+    assert!(refusal.message.contains("only admins can change or enter"), "{refusal}");
 }
 
 #[tokio::test]

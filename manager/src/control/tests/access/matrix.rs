@@ -204,6 +204,7 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
             restores_secrets: true,
         }
         .into(),
+        ask::MayBuild(name()).into(),
         ask::PromoteStack(name()).into(),
         ask::AbortStack(name()).into(),
         ask::RemoveStack(name()).into(),
