@@ -9,6 +9,7 @@ use shoal_model::error::printable;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Labels, NetworkId, Service, is_named_after};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -49,6 +50,8 @@ pub(crate) struct Check<'a> {
     pub(super) subject: String,
     pub(super) refusals: Vec<String>,
     pub(super) neighbours: Neighbours<'a>,
+    /// Whether other stacks of the caller are locked, as far as that has mattered.
+    pub(super) locks: RefCell<BTreeMap<String, bool>>,
 }
 
 impl<'a> Check<'a> {
@@ -75,6 +78,7 @@ impl<'a> Check<'a> {
             subject: String::new(),
             refusals: Vec::new(),
             neighbours: Neighbours::new(state, stack),
+            locks: RefCell::default(),
         }
     }
 
@@ -161,12 +165,6 @@ impl<'a> Check<'a> {
 
     pub(super) fn is_own(&self, stack: Option<&str>) -> bool {
         stack == Some(self.stack)
-    }
-
-    /// Whether the objects of `stack` are not the caller's to change.
-    pub(super) fn is_foreign(&self, stack: Option<&str>) -> bool {
-        let deploys = |access: &Access| access.role_in(stack) >= Some(Role::Deployer);
-        !self.is_own(stack) && !self.caller().is_some_and(deploys)
     }
 
     /// The stack's service of this name.

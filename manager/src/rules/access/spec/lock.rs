@@ -6,6 +6,7 @@
 use super::check::{Check, Occasion};
 use crate::rules::Failure;
 use crate::store::State;
+use shoal_model::access::{Access, Role};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Service, Task};
 use std::collections::BTreeSet;
@@ -29,6 +30,20 @@ pub(crate) fn enterable(state: &State, stack: &str, task: &Task) -> Result<(), F
     add_stack(&mut check);
     add_task(&mut check, task);
     verdict(&check)
+}
+
+impl Check<'_> {
+    /// Whether the objects of `stack` are not the caller's to change: it lacks the role there, or that stack is locked.
+    pub(super) fn is_foreign(&self, stack: Option<&str>) -> bool {
+        let deploys = |access: &Access| access.role_in(stack) >= Some(Role::Deployer);
+        let is_open = |name: &str| self.caller().is_some_and(deploys) && !self.is_locked(name);
+        !self.is_own(stack) && !stack.is_some_and(is_open)
+    }
+
+    fn is_locked(&self, stack: &str) -> bool {
+        let mut locks = self.locks.borrow_mut();
+        *locks.entry(stack.to_owned()).or_insert_with(|| unlocked(self.state, stack).is_err())
+    }
 }
 
 fn add_stack(check: &mut Check<'_>) {

@@ -1,6 +1,6 @@
 //! The ways to the visitors and the clients of another stack.
 
-use super::fixture::{Fixture, labels, of_bank, web};
+use super::fixture::{Fixture, labels, of_bank, of_stack, web};
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::route::{ForwardAuth, RouteSpec};
@@ -129,4 +129,28 @@ fn a_port_needs_a_grant_in_every_mode() {
         "--port 8080/udp",
         publishing(PortConfig { protocol: Protocol::Udp, ..port(8080) }),
     );
+}
+
+#[test]
+fn a_locked_stack_of_the_same_deployer_shares_no_host_name_and_no_port() {
+    let mut fixture = Fixture::new();
+    fixture.allow(Allowed::Network("shop_default".to_owned()));
+    let mut agent = web(routed("ops.example.com"));
+    (agent.name, agent.labels) = ("shopops_agent".to_owned(), of_stack("shopops"));
+    agent.task.networks[0].aliases = vec!["api".to_owned()];
+    publishing(port(7000))(&mut agent);
+    let named_api = |spec: &mut ServiceSpec| {
+        spec.name = "shop_api".to_owned();
+        spec.task.networks[0].aliases = vec!["api".to_owned()];
+    };
+    fixture.add_service(&agent);
+    fixture.passes(routed("ops.example.com/login"));
+    fixture.passes(publishing(port(7000)));
+    fixture.passes(named_api);
+
+    agent.task.container.privileged = true;
+    fixture.add_service(&agent);
+    fixture.refuses("another stack uses its host name", routed("ops.example.com/login"));
+    fixture.refuses("another stack has port 7000", publishing(port(7000)));
+    fixture.refuses("another stack answers to `api`", named_api);
 }
