@@ -1,9 +1,12 @@
 //! Routes: only for the host names of a grant, and with nothing of another stack behind them.
 
 use super::check::Check;
+use crate::store::Route;
 use shoal_model::access::allowance::Allowed;
+use shoal_model::access::{Access, Role};
+use shoal_model::certificate::covers;
 use shoal_model::route::{
-    BackendProtocol, ForwardAuth, LabelOptions, Narrowing, RouteKey, RouteOptions, RouteSpec,
+    BackendProtocol, ForwardAuth, Host, LabelOptions, Narrowing, PathPrefix, RouteKey, RouteOptions, RouteSpec,
     RouteTls,
 };
 use shoal_model::route_options::{
@@ -82,11 +85,53 @@ impl Check<'_> {
         }
         let granted = access.require_host(self.stack, host);
         // A longer path takes requests from a shorter one, and all paths of a host share its cookies.
-        let is_used = granted.is_ok()
+        let is_granted = granted.is_ok();
+        let is_used = is_granted
             && self.state.routes_of_host(host).any(|other| self.is_foreign(other.service.stack()));
         self.require_grant(FIELD, granted);
         let what = format_args!("add the route `{key}`, because another stack uses its host name");
         self.admins_only(is_used, FIELD, what);
+        if is_granted && !is_used {
+            self.claim_beside_wildcards(key, access);
+        }
+    }
+
+    /// A wildcard gets those requests for the names one label below it that the names' own routes leave.
+    fn claim_beside_wildcards(&mut self, key: &RouteKey, access: &Access) {
+        let (state, host) = (self.state, &key.host);
+        let is_foreign = |route: &Route<'_>| self.is_foreign(route.service.stack());
+        let leaves_requests =
+            |name: &Host| state.route(&RouteKey::new(name.clone(), PathPrefix::default())).is_none();
+        if host.is_wildcard() {
+            let is_shared = state.routes_and_closed().any(|other| {
+                let name = &other.spec.key.host;
+                covers(host.as_str(), name.as_str()) && leaves_requests(name) && is_foreign(&other)
+            });
+            let what = format_args!(
+                "add the route `{key}`, because it would get the other paths of a host name that another stack uses"
+            );
+            return self.admins_only(is_shared, FIELD, what);
+        }
+        let parent = host.as_str().split_once('.').map(|(_, parent)| parent);
+        let Some(wildcard) = parent.and_then(|parent| format!("*.{parent}").parse::<Host>().ok())
+        else {
+            return;
+        };
+        // An admin who has written this very name into a grant has given it away.
+        let is_given = access.grants().iter().any(|grant| {
+            grant.role == Role::Deployer
+                && grant.covers(self.stack)
+                && grant.hosts.iter().any(|granted| granted.as_str() == host.as_str())
+        });
+        if !is_given
+            && leaves_requests(host)
+            && state.routes_of_host(&wildcard).any(|other| is_foreign(&other))
+        {
+            let problem = format_args!(
+                "another stack serves `{host}` by a wildcard: choose another name, or an admin can grant you exactly this one"
+            );
+            self.refuse(FIELD, problem);
+        }
     }
 
     /// The proxy reaches the service from outside of its networks, and shows its refusals to the client.

@@ -154,3 +154,37 @@ fn a_locked_stack_of_the_same_deployer_shares_no_host_name_and_no_port() {
     fixture.refuses("another stack has port 7000", publishing(port(7000)));
     fixture.refuses("another stack answers to `api`", named_api);
 }
+
+#[test]
+fn a_name_that_a_wildcard_serves_is_that_stacks() {
+    let mut fixture = Fixture::new();
+    fixture.add_service(&web(routed("first.example.com")));
+    let mut site = of_bank("site");
+    routed("*.example.com")(&mut site);
+    fixture.add_service(&site);
+    for key in ["pay.example.com", "pay.example.com/login"] {
+        fixture.refuses("another stack serves `pay.example.com` by a wildcard", routed(key));
+    }
+    // The wildcard gets no request for the first three, and an admin has granted the last by its name.
+    for key in [
+        "pr-7.preview.example.com",
+        "*.preview.example.com",
+        "first.example.com/api",
+        "given.example.com",
+    ] {
+        fixture.passes(routed(key));
+    }
+}
+
+#[test]
+fn a_wildcard_gets_no_path_of_another_stacks_host_name() {
+    let mut fixture = Fixture::new();
+    let mut site = of_bank("site");
+    routed("bank.example.com")(&mut site);
+    fixture.add_service(&site);
+    fixture.passes(routed("*.example.com"));
+    routed("bank.example.com/api")(&mut site);
+    fixture.add_service(&site);
+    fixture.refuses("the other paths of a host name", routed("*.example.com"));
+    fixture.passes(routed("*.bank.example.com"));
+}

@@ -32,7 +32,7 @@ impl Fixture {
     /// Each stack has a network `default` and a secret `key`. The bank has a service `db` with a volume `data`.
     pub(super) fn new() -> Self {
         let grant = Grant {
-            hosts: vec!["*.example.com".parse().unwrap()],
+            hosts: vec!["*.example.com".parse().unwrap(), "given.example.com".parse().unwrap()],
             ports: vec!["1-8999".parse().unwrap()],
             ..Grant::new(Role::Deployer, vec!["shop*".parse().unwrap()])
         };
