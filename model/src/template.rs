@@ -491,7 +491,9 @@ pub fn volume_name(name: &str, service: &ServiceSpec) -> Result<String, TooLarge
 fn value_in_spec(placeholder: Placeholder<'_>, service: &ServiceSpec) -> Option<String> {
     match placeholder {
         Placeholder::ServiceName => Some(service.name.clone()),
-        Placeholder::ServiceLabel(key) => Some(service.labels.get(key).cloned().unwrap_or_default()),
+        Placeholder::ServiceLabel(key) => {
+            Some(service.labels.get(key).cloned().unwrap_or_default())
+        }
         _ => None,
     }
 }

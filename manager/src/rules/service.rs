@@ -1,6 +1,6 @@
 //! The changes of a service: what creating, updating, rolling back and removing it write, and when they are refused.
 
-use super::volumes::{protection, writers};
+use super::volumes::{namesakes, protection, writers};
 use super::{Failure, allocator, canary, defaults, expansion, preview, rollback, validate};
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
@@ -107,6 +107,7 @@ fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(
     validate::service(spec, down_limit_min(state))?;
     check_change(&stored.spec, spec)?;
     preview::check_member(state, stored.stack(), spec)?;
+    namesakes::check(state, stored.stack(), spec)?;
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;
@@ -153,7 +154,9 @@ pub(crate) fn creation(
     }
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
-    preview::check_member(state, spec.labels.get(STACK_LABEL).map(String::as_str), spec)?;
+    let stack = spec.labels.get(STACK_LABEL).map(String::as_str);
+    preview::check_member(state, stack, spec)?;
+    namesakes::check(state, stack, spec)?;
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;

@@ -243,6 +243,14 @@ impl State {
         self.services_at(&self.indexes.services_by_stack, stack.to_owned())
     }
 
+    /// The services of the stacks that are named after this one, as `shop_eu` is after `shop`.
+    pub(crate) fn services_of_longer_stacks(&self, stack: &str) -> Vec<&Service> {
+        let start = format!("{stack}_");
+        let entries = self.indexes.services_by_stack.range((start.clone(), ServiceId::MIN)..);
+        let entries = entries.take_while(|(name, _)| name.starts_with(&start));
+        entries.filter_map(|(_, id)| self.service(*id)).map(|found| &**found).collect()
+    }
+
     /// The services that have this name in any case, also those that are being removed.
     pub(crate) fn services_by_dns_name(&self, name: &str) -> Vec<&Service> {
         self.services_at(&self.indexes.services_by_dns_name, name.to_ascii_lowercase())

@@ -6,6 +6,7 @@
 //! * `protection`: what the specs of services do to a volume's settings.
 //! * `writers`, `nested`: second writers, and an image's anonymous volumes inside named ones.
 //! * `review`: the warnings of these three about a new spec.
+//! * `namesakes`: the volumes that two stacks would share because their names nest.
 //! * `placement`: which nodes can have a volume.
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it.
@@ -16,6 +17,7 @@ pub(crate) mod changes;
 mod choice;
 pub(crate) mod failover;
 pub(crate) mod group;
+pub(crate) mod namesakes;
 pub(crate) mod nested;
 pub(crate) mod orders;
 pub(crate) mod placement;

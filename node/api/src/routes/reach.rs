@@ -81,7 +81,12 @@ async fn tunnel(
         let place = format!("`{}` on node `{}`", task.name(), node.display_name());
         ApiError::unavailable(format!("cannot reach {place}: {err}"))
     })?;
-    Ok(switch(api.stopping.child_token(), upgrade, halves, port.is_none().then(|| api.audit.clone())))
+    Ok(switch(
+        api.stopping.child_token(),
+        upgrade,
+        halves,
+        port.is_none().then(|| api.audit.clone()),
+    ))
 }
 
 /// Refuses a node that would give everybody in a tunnel the rights of an admin.

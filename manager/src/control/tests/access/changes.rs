@@ -13,8 +13,8 @@ use futures_util::StreamExt as _;
 use shoal_model::access::CredentialDigest;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
-    DeployStack, FindService, MayBuild, MayEnter, PlanChanges, RemoveNetwork, RemoveSecret, RemoveService,
-    RestoreVolumes, StageStack, UpdateService,
+    DeployStack, FindService, MayBuild, MayEnter, PlanChanges, RemoveNetwork, RemoveSecret,
+    RemoveService, RestoreVolumes, StageStack, UpdateService,
 };
 use shoal_model::control::{ControlRequest, WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::rpc::ErrorCode;

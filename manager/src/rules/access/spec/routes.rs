@@ -6,8 +6,8 @@ use shoal_model::access::allowance::Allowed;
 use shoal_model::access::{Access, Role};
 use shoal_model::certificate::covers;
 use shoal_model::route::{
-    BackendProtocol, ForwardAuth, Host, LabelOptions, Narrowing, PathPrefix, RouteKey, RouteOptions, RouteSpec,
-    RouteTls,
+    BackendProtocol, ForwardAuth, Host, LabelOptions, Narrowing, PathPrefix, RouteKey,
+    RouteOptions, RouteSpec, RouteTls,
 };
 use shoal_model::route_options::{
     Compression, Cors, ErrorPages, PageSource, RateLimit, RequestHeader,
@@ -100,8 +100,9 @@ impl Check<'_> {
     fn claim_beside_wildcards(&mut self, key: &RouteKey, access: &Access) {
         let (state, host) = (self.state, &key.host);
         let is_foreign = |route: &Route<'_>| self.is_foreign(route.service.stack());
-        let leaves_requests =
-            |name: &Host| state.route(&RouteKey::new(name.clone(), PathPrefix::default())).is_none();
+        let leaves_requests = |name: &Host| {
+            state.route(&RouteKey::new(name.clone(), PathPrefix::default())).is_none()
+        };
         if host.is_wildcard() {
             let is_shared = state.routes_and_closed().any(|other| {
                 let name = &other.spec.key.host;

@@ -3,5 +3,6 @@
 mod claims;
 mod fixture;
 mod lock;
+mod namesakes;
 mod nodes;
 mod stacks;
