@@ -6,7 +6,7 @@ use crate::store::State;
 use shoal_model::access::port::{AccessPort, DEFAULT_PORT, PortManager, PortView};
 use shoal_model::ingress::PROXY_PORTS;
 use shoal_model::spec::{PortConfig, Protocol};
-use shoal_model::{Node, ServiceSpec};
+use shoal_model::{Node, NodeState, ServiceSpec};
 use std::net::IpAddr;
 
 /// What a client needs in order to reach the port.
@@ -29,7 +29,8 @@ fn manager(state: &State, node: &Node) -> Option<PortManager> {
     let confirmed = state.entrance().into_iter().flat_map(|stored| stored.addresses_of(node.id));
     let mut addresses: Vec<IpAddr> = confirmed.filter(|address| *address != internal).collect();
     addresses.push(internal);
-    Some(PortManager { node_id: node.id, name: node.display_name(), addresses })
+    let is_up = node.status.state == NodeState::Ready;
+    Some(PortManager { node_id: node.id, name: node.display_name(), addresses, is_up })
 }
 
 /// Refuses settings whose port or name the proxy or a service has.

@@ -11,6 +11,7 @@ use crate::route::Host;
 use crate::rpc::{Method, RpcError};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub struct PortManager {
     pub name: String,
     /// The public addresses that an admin has confirmed, and then the one that the other managers use.
     pub addresses: Vec<IpAddr>,
+    /// Whether its node has a session with the leader.
+    pub is_up: bool,
 }
 
 impl PortView {
@@ -60,11 +63,29 @@ impl PortView {
         named.chain(addresses.map(|ip| SocketAddr::new(*ip, self.number).to_string())).collect()
     }
 
-    /// The dashboard's address without a path, as a browser writes it. Links and redirects use it, and never the `Host` of
-    /// a request. `None` while the port is closed.
+    /// The `HOST:PORT` for a link or a token that the manager `own` hands out now. `None` while the port is closed.
+    ///
+    /// Without a name it is a manager that is up, if possible one with a public address. Among those `own` is preferred,
+    /// because the leader takes a while to notice the death of another.
+    pub fn way_in(&self, own: Option<NodeId>) -> Option<String> {
+        if self.name.is_some() || !self.is_open {
+            return self.first_authority();
+        }
+        let best = self.managers.iter().min_by_key(|manager| {
+            let is_own = Some(manager.node_id) == own;
+            Reverse((manager.is_up || is_own, manager.addresses.len() > 1, is_own))
+        })?;
+        Some(SocketAddr::new(*best.addresses.first()?, self.number).to_string())
+    }
+
+    /// The origin to which a provider sends a browser back. It is registered there, so it does not follow the managers'
+    /// health as [`Self::way_in`] does. `None` while the port is closed.
     pub fn origin(&self) -> Option<String> {
-        let authority = self.authorities().into_iter().next().filter(|_| self.is_open)?;
-        Some(origin_of(&authority))
+        Some(origin_of(&self.first_authority()?))
+    }
+
+    fn first_authority(&self) -> Option<String> {
+        self.authorities().into_iter().next().filter(|_| self.is_open)
     }
 }
 
@@ -121,11 +142,34 @@ impl NodeQuery for CheckAccessPort {
 mod tests {
     use super::*;
 
+    fn manager(id: u128, addresses: &[&str], is_up: bool) -> PortManager {
+        let addresses = addresses.iter().map(|text| text.parse().unwrap()).collect();
+        PortManager { node_id: NodeId::from_bits(id), name: String::new(), addresses, is_up }
+    }
+
+    #[test]
+    fn links_lead_to_a_manager_that_is_up_and_redirects_stay() {
+        let view = |is_first_up| {
+            let managers = vec![
+                manager(1, &["192.0.2.1", "10.0.0.1"], is_first_up),
+                manager(2, &["10.0.0.2"], true),
+                manager(3, &["10.0.0.3"], true),
+            ];
+            PortView { is_open: true, number: 7443, managers, ..PortView::default() }
+        };
+        let own = Some(NodeId::from_bits(3));
+        assert_eq!(view(true).way_in(own).unwrap(), "192.0.2.1:7443");
+        assert_eq!(view(false).way_in(own).unwrap(), "10.0.0.3:7443");
+        assert_eq!(view(false).way_in(None).unwrap(), "10.0.0.2:7443");
+        assert_eq!(view(false).origin(), view(true).origin());
+        let named = PortView { name: "a.example.com".parse().ok(), ..view(false) };
+        assert_eq!(named.way_in(own).unwrap(), "a.example.com:7443");
+        assert_eq!(PortView { is_open: false, ..view(true) }.way_in(own), None);
+    }
+
     #[test]
     fn the_origin_is_the_name_or_else_the_first_address() {
-        let addresses = vec!["2001:db8::1".parse().unwrap()];
-        let manager = PortManager { node_id: NodeId::from_bits(1), name: String::new(), addresses };
-        let managers = vec![manager];
+        let managers = vec![manager(1, &["2001:db8::1"], true)];
         let view = PortView { is_open: true, number: 7443, managers, ..PortView::default() };
         assert_eq!(view.origin().unwrap(), "https://[2001:db8::1]:7443");
         let named = PortView { name: "a.example.com".parse().ok(), number: 443, ..view };

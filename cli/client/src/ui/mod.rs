@@ -32,7 +32,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use loopback::Server;
+use shoal_model::access::port::origin_of;
 use shoal_model::error::printable;
+use shoal_transport::login_text::Link;
 use shoal_wire::v1::identity::BROWSER_LINK;
 use shoal_wire::v1::limit::Limit;
 use std::convert::Infallible;
@@ -84,8 +86,19 @@ pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> 
 /// The managers serve that page, so it needs nothing more of this process.
 async fn print_port_link(client: &Client) -> Result<()> {
     let link = client.attending(client.v1(&BROWSER_LINK, &[]).send()).await?;
+    let used = client.of_one_manager().await?.dialer;
+    let port = Link::parse(&used.host).filter(|_| used.is_access_port());
+    let url = port.and_then(|port| led_to(&link.url, &port.authority)).unwrap_or(link.url);
     eprintln!("This link logs one browser in as you, within two minutes:");
-    print(&format!("{}\n", printable(&link.url, usize::MAX)))
+    print(&format!("{}\n", printable(&url, usize::MAX)))
+}
+
+/// The link at `authority`, which this computer is known to reach. `None` if it has the port's name, for which browsers
+/// trust the certificate.
+fn led_to(url: &str, authority: &str) -> Option<String> {
+    let (origin, rest) = url.split_once("/#")?;
+    Link::parse(origin)?.authority.parse::<SocketAddr>().ok()?;
+    Some(format!("{}/#{rest}", origin_of(authority)))
 }
 
 /// Never returns.
@@ -110,4 +123,18 @@ async fn serve(stream: TcpStream, server: &Server) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
     drop(http.serve_connection(TokioIo::new(stream), service).with_upgrades().await);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_takes_the_address_that_has_worked_unless_it_has_a_name() {
+        let led = |url| led_to(url, "localhost:8443");
+        for url in ["https://10.0.0.1:7443/#code=a", "https://[2001:db8::1]/#code=a"] {
+            assert_eq!(led(url).unwrap(), "https://localhost:8443/#code=a");
+        }
+        assert_eq!(led("https://a.example.com:7443/#code=a"), None);
+    }
 }

@@ -8,7 +8,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use futures_util::future::join_all;
 use shoal_model::Timestamp;
-use shoal_model::access::port::{CheckAccessPort, PortCheck, PortManager, PortView};
+use shoal_model::access::port::{CheckAccessPort, PortCheck, PortManager, PortView, origin_of};
 use shoal_model::certificate::is_private;
 use shoal_model::control::request::{
     CloseAccessPort, GetAccessPort, ListCertificates, OpenAccessPort,
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn show(api: Api, _: V1) -> ApiResult<wire::AccessPort> {
-    Ok(settings_out(&ask(&api, GetAccessPort).await?))
+    Ok(settings_out(&api, &ask(&api, GetAccessPort).await?))
 }
 
 async fn check(api: Api, _: V1) -> ApiResult<wire::PortReport> {
@@ -72,7 +72,7 @@ async fn report(api: &Api) -> ApiResult<wire::PortReport> {
         listeners.map(|(manager, answer)| listener_out(manager, view.number, question, answer));
     let listeners = listeners.collect();
     let warnings = Vec::from_iter(browser_warning(api, &view).await?);
-    Ok(wire::PortReport { settings: settings_out(&view), listeners, warnings })
+    Ok(wire::PortReport { settings: settings_out(api, &view), listeners, warnings })
 }
 
 /// Why browsers do not trust the port, if they don't.
@@ -96,7 +96,7 @@ async fn browser_warning(api: &Api, view: &PortView) -> ApiResult<Option<String>
     Ok(problem.map(|problem| format!("{problem}; see `shoal cert ls`")))
 }
 
-fn settings_out(view: &PortView) -> wire::AccessPort {
+fn settings_out(api: &Api, view: &PortView) -> wire::AccessPort {
     let has_root = !view.root_der.is_empty();
     let fingerprint = has_root.then(|| Digest::from_sha256(view.pin()).hex().to_owned());
     let root = has_root.then(|| pem("CERTIFICATE", &view.root_der));
@@ -104,7 +104,7 @@ fn settings_out(view: &PortView) -> wire::AccessPort {
         open: view.is_open,
         port: view.number,
         name: view.name.as_ref().map(Host::to_string),
-        url: view.origin(),
+        url: view.way_in(api.lifecycle.local().node_id).as_deref().map(origin_of),
         addresses: view.authorities(),
         root: root.unwrap_or_default(),
         fingerprint: fingerprint.unwrap_or_default(),

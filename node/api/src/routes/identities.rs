@@ -8,7 +8,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use shoal_model::access::port::PortView;
+use shoal_model::access::port::{PortView, origin_of};
 use shoal_model::access::{
     Access, CredentialDigest, CredentialKind, CredentialView, Grant, GrantChange, GrantError,
     IdentityKind, IdentityView, NewCredential, Role,
@@ -176,7 +176,7 @@ async fn log_out(api: Api, _: V1) -> ApiResult<()> {
 }
 
 async fn browser_link(api: Api, _: V1) -> ApiResult<wire::BrowserLink> {
-    let origin = ask(&api, GetAccessPort).await?.origin().ok_or_else(closed)?;
+    let origin = origin_of(&open_port(&api).await?.1);
     let code = new_secret();
     ask(&api, CreateBrowserLink(CredentialDigest::of_link(&code))).await?;
     Ok(wire::BrowserLink { url: format!("{origin}/#code={code}") })
@@ -244,10 +244,10 @@ fn new_secret() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-/// The port, and the first way to it.
+/// The port, and the way to it that works now.
 pub(super) async fn open_port(api: &Api) -> ApiResult<(PortView, String)> {
     let port = ask(api, GetAccessPort).await?;
-    let authority = port.authorities().into_iter().next().filter(|_| port.is_open);
+    let authority = port.way_in(api.lifecycle.local().node_id);
     Ok((port, authority.ok_or_else(closed)?))
 }
 
