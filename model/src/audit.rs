@@ -53,3 +53,26 @@ pub enum AuditChange {
     /// Removes the receiver with this name.
     RemoveReceiver(String),
 }
+
+/// The kind of object that a request is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Noun {
+    Service,
+    Task,
+    Node,
+    Network,
+    Volume,
+    Secret,
+    Config,
+    Stack,
+    Container,
+    Exec,
+    Other,
+}
+
+/// An object as a record names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Named {
+    pub name: String,
+    pub stack: Option<String>,
+}

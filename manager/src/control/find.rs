@@ -5,14 +5,17 @@ use super::handler::{Call, Handler};
 use super::{network, node, service};
 use crate::rules::Failure;
 use crate::rules::volumes::failover::with_verdict;
+use crate::store::State;
+use shoal_model::audit::{Named, Noun};
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume,
 };
 use shoal_model::control::{NetworkView, NodeView, ServiceView, only_match};
 use shoal_model::id::bits_with_prefix;
 use shoal_model::rpc::ErrorCode;
+use shoal_model::secret::SecretKind;
 use shoal_model::{
-    Network, NetworkId, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, Volume,
+    Network, NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, Volume,
     VolumeId,
 };
 use std::ops::RangeInclusive;
@@ -23,12 +26,7 @@ const SUGGESTIONS_MAX: usize = 3;
 impl Handler for FindService {
     async fn handle(self, call: Call<'_>) -> Result<ServiceView, Failure> {
         let state = call.state;
-        let sees = |service: &&Arc<Service>| call.access.sees(service.stack());
-        let found = find("service", &self.0, state.service_by_name(&self.0), sees, |bits| {
-            state
-                .services_within(ids(bits, ServiceId::from_bits))
-                .filter(|service| !service.pending_delete)
-        });
+        let found = find_service(state, &self.0, |service| call.access.sees(service.stack()));
         let found = found.map_err(|failure| with_full_names(call, &self.0, failure))?;
         Ok(service::view(state, found, call.context.clock.now()))
     }
@@ -58,69 +56,132 @@ fn with_full_names(call: Call<'_>, short: &str, mut failure: Failure) -> Failure
 
 impl Handler for FindNode {
     async fn handle(self, call: Call<'_>) -> Result<NodeView, Failure> {
-        let state = call.state;
-        // Host names are not unique, so they have no index.
-        let named = state.nodes().filter(|node| node.display_name() == self.0);
-        let found = find(
-            "node",
-            &self.0,
-            named,
-            |_| true,
-            |bits| state.nodes_within(ids(bits, NodeId::from_bits)),
-        )?;
-        Ok(node::view(state, found, &call.context.consensus.members()))
+        let found = find_node(call.state, &self.0)?;
+        Ok(node::view(call.state, found, &call.context.consensus.members()))
     }
 }
 
 impl Handler for FindNetwork {
     async fn handle(self, call: Call<'_>) -> Result<NetworkView, Failure> {
-        let state = call.state;
-        let sees = |network: &&Arc<Network>| call.sight().sees_network(network);
-        let found = find("network", &self.0, state.network_by_name(&self.0), sees, |bits| {
-            state.networks_within(ids(bits, NetworkId::from_bits))
-        })?;
-        Ok(network::view(state, found))
+        let found = find_network(call.state, &self.0, |network| call.sight().sees_network(network))?;
+        Ok(network::view(call.state, found))
     }
 }
 
 impl Handler for FindTask {
     async fn handle(self, call: Call<'_>) -> Result<Task, Failure> {
-        let state = call.state;
-        let service = self.0.rsplit_once('.').and_then(|(name, _)| state.service_by_name(name));
-        let tasks = service.into_iter().flat_map(|service| state.tasks_by_service(service.id));
-        let named = tasks.filter(|task| task.name() == self.0);
-        let sees = |task: &&Arc<Task>| call.access.sees(task.stack());
-        let found = find("task", &self.0, named, sees, |bits| {
-            state.tasks_within(ids(bits, TaskId::from_bits))
-        })?;
-        Ok(Task::clone(found))
+        Ok(Task::clone(find_task(call.state, &self.0, |task| call.access.sees(task.stack()))?))
     }
 }
 
 impl Handler for FindVolume {
     async fn handle(self, call: Call<'_>) -> Result<Volume, Failure> {
-        let state = call.state;
-        // A name is unique only on its node, and a volume outlives its node's removal.
-        let named = state.volumes().filter(|volume| volume.name == self.0);
-        let sees = |volume: &&Arc<Volume>| call.access.sees(volume.stack());
-        let found = find("volume", &self.0, named, sees, |bits| {
-            state.volumes_within(ids(bits, VolumeId::from_bits))
-        })?;
-        Ok(with_verdict(state, found, call.context.clock.now()))
+        let found = find_volume(call.state, &self.0, |volume| call.access.sees(volume.stack()))?;
+        Ok(with_verdict(call.state, found, call.context.clock.now()))
     }
 }
 
 impl Handler for FindSecret {
     async fn handle(self, call: Call<'_>) -> Result<SecretId, Failure> {
         let Self { kind, text } = self;
-        let state = call.state;
-        let sees = |secret: &&Secret| call.sight().sees_secret(secret);
-        let found = find(kind.as_str(), &text, state.secret_by_name(kind, &text), sees, |bits| {
-            let within = state.secrets_within(ids(bits, SecretId::from_bits));
-            within.map(|secret| &**secret).filter(|it| it.spec.kind == kind)
-        })?;
-        Ok(found.id)
+        Ok(find_secret(call.state, kind, &text, |secret| call.sight().sees_secret(secret))?.id)
     }
+}
+
+/// The object that `text` means among all of its kind. It is for the audit log, and must not reach the caller.
+pub fn identify(state: &State, noun: Noun, text: &str) -> Option<Named> {
+    let named = |name: &str, stack: Option<&str>| Named {
+        name: name.to_owned(),
+        stack: stack.map(str::to_owned),
+    };
+    let service = || {
+        find_service(state, text, |_| true).map(|found| named(&found.spec.name, found.stack()))
+    };
+    let secret = |kind| {
+        find_secret(state, kind, text, |_| true).map(|found| named(&found.spec.name, found.stack()))
+    };
+    let found = match noun {
+        Noun::Service => service(),
+        // A service stands for one of its tasks.
+        Noun::Task => find_task(state, text, |_| true)
+            .map(|found| named(&found.name(), found.stack()))
+            .or_else(|_| service()),
+        Noun::Node => find_node(state, text).map(|found| named(&found.display_name(), None)),
+        Noun::Network => {
+            find_network(state, text, |_| true).map(|found| named(&found.spec.name, found.stack()))
+        }
+        Noun::Volume => {
+            // It may be given as `NAME@NODE`, and several nodes may have that name.
+            let name = text.split('@').next()?;
+            let first = state.volumes().find(|volume| volume.name == name);
+            let found = first.map_or_else(|| find_volume(state, text, |_| true), Ok);
+            found.map(|found| named(&found.name, found.stack()))
+        }
+        Noun::Secret => secret(SecretKind::Secret),
+        Noun::Config => secret(SecretKind::Config),
+        Noun::Stack | Noun::Container | Noun::Exec | Noun::Other => return None,
+    };
+    found.ok()
+}
+
+fn find_service<'a>(
+    state: &'a State,
+    text: &str,
+    sees: impl Fn(&&Arc<Service>) -> bool,
+) -> Result<&'a Arc<Service>, Failure> {
+    find("service", text, state.service_by_name(text), sees, |bits| {
+        let within = state.services_within(ids(bits, ServiceId::from_bits));
+        within.filter(|service| !service.pending_delete)
+    })
+}
+
+fn find_node<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Node>, Failure> {
+    // Host names are not unique, so they have no index.
+    let named = state.nodes().filter(|node| node.display_name() == text);
+    find("node", text, named, |_| true, |bits| state.nodes_within(ids(bits, NodeId::from_bits)))
+}
+
+fn find_network<'a>(
+    state: &'a State,
+    text: &str,
+    sees: impl Fn(&&Arc<Network>) -> bool,
+) -> Result<&'a Arc<Network>, Failure> {
+    find("network", text, state.network_by_name(text), sees, |bits| {
+        state.networks_within(ids(bits, NetworkId::from_bits))
+    })
+}
+
+fn find_task<'a>(
+    state: &'a State,
+    text: &str,
+    sees: impl Fn(&&Arc<Task>) -> bool,
+) -> Result<&'a Arc<Task>, Failure> {
+    let service = text.rsplit_once('.').and_then(|(name, _)| state.service_by_name(name));
+    let tasks = service.into_iter().flat_map(|service| state.tasks_by_service(service.id));
+    let named = tasks.filter(|task| task.name() == text);
+    find("task", text, named, sees, |bits| state.tasks_within(ids(bits, TaskId::from_bits)))
+}
+
+fn find_volume<'a>(
+    state: &'a State,
+    text: &str,
+    sees: impl Fn(&&Arc<Volume>) -> bool,
+) -> Result<&'a Arc<Volume>, Failure> {
+    // A name is unique only on its node, and a volume outlives its node's removal.
+    let named = state.volumes().filter(|volume| volume.name == text);
+    find("volume", text, named, sees, |bits| state.volumes_within(ids(bits, VolumeId::from_bits)))
+}
+
+fn find_secret<'a>(
+    state: &'a State,
+    kind: SecretKind,
+    text: &str,
+    sees: impl Fn(&&Secret) -> bool,
+) -> Result<&'a Secret, Failure> {
+    find(kind.as_str(), text, state.secret_by_name(kind, text), sees, |bits| {
+        let within = state.secrets_within(ids(bits, SecretId::from_bits));
+        within.map(|secret| &**secret).filter(|secret| secret.spec.kind == kind)
+    })
 }
 
 /// `named` are the objects whose name is `text`, and `within` gives those whose ids are in a range.

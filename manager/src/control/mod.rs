@@ -49,4 +49,5 @@ mod volume_restore;
 mod watch;
 
 pub use answer::Answer;
+pub use find::identify;
 pub use forward::ControlApi;

@@ -5,27 +5,12 @@ use crate::ops::AuditOps;
 use crate::time::now;
 use parking_lot::Mutex;
 use shoal_history::audit::{Record, RequestId};
-use shoal_model::audit::AuditChange;
+use shoal_model::audit::{AuditChange, Noun};
 use shoal_model::control::request::Steering;
 use shoal_model::control::{ControlRequest, ControlResponse};
 use shoal_model::{CredentialId, RecordedStack};
 use shoal_wire::v1::audit::{AuditKind, AuditOutcome, AuditVia};
 use std::sync::Arc;
-
-/// What a route is about, which says which of the managers' answers names its object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Noun {
-    Service,
-    Task,
-    Node,
-    Network,
-    Volume,
-    Secret,
-    Stack,
-    Container,
-    Exec,
-    Other,
-}
 
 /// A handler's way to the record of its request. All methods do nothing while nothing is recorded.
 #[derive(Clone, Default)]
@@ -77,6 +62,9 @@ impl Trail {
     pub(crate) fn end(&self, outcome: AuditOutcome, reason: Option<String>) {
         let Some(entry) = &self.entry else { return };
         let mut draft = entry.draft.lock();
+        if outcome == AuditOutcome::Refused {
+            entry.look_up(&mut draft);
+        }
         let mut record = entry.complete(&draft);
         record.outcome = if draft.has_failed { AuditOutcome::Failed } else { outcome };
         record.reason = record.reason.or(reason).filter(|_| record.outcome != AuditOutcome::Ok);
@@ -136,7 +124,7 @@ impl Trail {
         let Some(stack) = entry.ops.stack_of(&name) else { return false };
         let is_hidden = !entry.caller.access.sees(stack.as_deref());
         if is_hidden {
-            self.object(&name, stack.as_deref());
+            self.amend(|draft| draft.record.stack = stack);
         }
         is_hidden
     }
@@ -200,7 +188,7 @@ impl Trail {
                 self.object(&view.network.spec.name, view.network.stack());
             }
             (Noun::Volume, Frame::Volume(volume)) => self.object(&volume.name, volume.stack()),
-            (Noun::Secret, Frame::SecretFound(id)) => {
+            (Noun::Secret | Noun::Config, Frame::SecretFound(id)) => {
                 entry.ops.secret(*id).inspect(|found| self.object(&found.spec.name, found.stack()));
             }
             _ => {}
@@ -218,6 +206,15 @@ impl Trail {
 }
 
 impl Entry {
+    /// Names the object of a request that was refused before the managers' answer could. Clients often send only an id.
+    fn look_up(&self, draft: &mut Draft) {
+        let record = &mut draft.record;
+        let Some(text) = record.object.as_deref().filter(|_| !draft.is_named) else { return };
+        if let Some(found) = self.ops.find(self.noun, text) {
+            (record.object, record.stack) = (Some(found.name), found.stack);
+        }
+    }
+
     /// The draft with the time and the caller.
     fn complete(&self, draft: &Draft) -> Record {
         let caller = &self.caller;

@@ -37,6 +37,7 @@
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]
 
+mod asked;
 mod audit;
 mod audit_trail;
 mod body;

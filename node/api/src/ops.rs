@@ -6,7 +6,7 @@ use shoal_history::audit::AuditLog;
 use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::access::Access;
 use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
-use shoal_model::audit::AuditSettings;
+use shoal_model::audit::{AuditSettings, Named, Noun};
 use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent, WatchRequest};
 use shoal_model::images::{Needs, SecondCopy};
@@ -262,6 +262,9 @@ pub trait AuditOps: Send + Sync + 'static {
 
     /// A network that a request names only by its id.
     fn network(&self, id: NetworkId) -> Option<Arc<Network>>;
+
+    /// The object that a request means by a name, an id or the beginning of one, whoever may see it.
+    fn find(&self, noun: Noun, text: &str) -> Option<Named>;
 
     /// The name of the identity that has this credential, even if it has expired.
     fn owner(&self, digest: &CredentialDigest) -> Option<String>;

@@ -13,7 +13,7 @@ use shoal_manager::store::State;
 use shoal_manager::{SendError, post_signed};
 use shoal_model::access::CredentialDigest;
 use shoal_model::alert::Trouble;
-use shoal_model::audit::{AuditReceiver, AuditSettings, AuditTrouble, Destination};
+use shoal_model::audit::{AuditReceiver, AuditSettings, AuditTrouble, Destination, Named, Noun};
 use shoal_model::control::request::ReportAudit;
 use shoal_model::error::chain;
 use shoal_model::id::ReceiverId;
@@ -78,6 +78,10 @@ impl AuditOps for Audit {
 
     fn network(&self, id: NetworkId) -> Option<Arc<Network>> {
         self.view()?.network(id).cloned()
+    }
+
+    fn find(&self, noun: Noun, text: &str) -> Option<Named> {
+        shoal_manager::control::identify(&*self.view()?, noun, text)
     }
 
     fn owner(&self, digest: &CredentialDigest) -> Option<String> {

@@ -3,9 +3,9 @@
 //! A route that is not listed here is recorded all the same, under its method and path: always if it may write or hands
 //! out a secret, and otherwise when it is refused.
 
-use crate::audit_trail::Noun;
 use http::Method;
 use shoal_history::audit::Record;
+use shoal_model::audit::Noun;
 use shoal_wire::v1::PREFIX;
 use shoal_wire::v1::audit::AuditKind::{
     self, Copy, Log, Login, Read, Secret, Terminal, Tunnel, Write,
@@ -252,7 +252,8 @@ fn noun(segments: &[&str]) -> Noun {
         "nodes" | "builders" => Noun::Node,
         "networks" => Noun::Network,
         "volumes" => Noun::Volume,
-        "secrets" | "configs" => Noun::Secret,
+        "secrets" => Noun::Secret,
+        "configs" => Noun::Config,
         "stacks" => Noun::Stack,
         "containers" => Noun::Container,
         "exec" => Noun::Exec,

@@ -7,7 +7,8 @@ mod actions;
 
 pub(crate) use actions::Action;
 
-use crate::audit_trail::{Noun, Trail};
+use crate::asked::Asked;
+use crate::audit_trail::Trail;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::state::Api;
@@ -22,6 +23,7 @@ use http::header::CONTENT_TYPE;
 use shoal_history::audit::Record;
 use shoal_model::RecordedStack;
 use shoal_model::access::CredentialDigest;
+use shoal_model::audit::Noun;
 use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
 use shoal_wire::v1::{ErrorCode, word};
 use std::net::SocketAddr;
@@ -68,6 +70,9 @@ pub(crate) async fn recorded(
     api.audit = api.audit.for_request(&api.caller, action.noun, action.record(&head.method, name));
     let trail = api.audit.clone();
     if let Some(refusal) = refusal {
+        if api.caller.credential.is_some() {
+            name_refused(&api, action.noun, name, head.extensions.remove()).await;
+        }
         trail.end(AuditOutcome::Refused, Some(word(&refusal.to_v1().code)));
         return Err(refusal);
     }
@@ -151,6 +156,19 @@ fn trail_of(api: &Api, caller: &Caller, kind: AuditKind, words: &str) -> Trail {
 fn is_recording(api: &Api, when: When) -> bool {
     let ops = api.audit.ops.as_ref().filter(|_| api.caller.confinement.is_none());
     ops.and_then(|ops| ops.is_recording()).is_some_and(|is_on| is_on || when == When::Always)
+}
+
+/// Names the object of a request that no handler will see. The trail itself looks up an object of the cluster in the path.
+async fn name_refused(api: &Api, noun: Noun, in_path: Option<&str>, asked: Option<Asked>) {
+    if let Some(text) = in_path {
+        return name_container(api, noun, text).await;
+    }
+    let Asked { name, stack, volume } = asked.unwrap_or_default();
+    let volume = volume.and_then(|text| api.audit.ops.as_ref()?.find(Noun::Volume, &text));
+    match volume {
+        Some(found) => api.audit.object(&found.name, found.stack.as_deref()),
+        None => api.audit.object(&name.unwrap_or_default(), stack.as_deref()),
+    }
 }
 
 /// Clients mostly name containers by their ids, which say nothing once the container is gone.

@@ -3,6 +3,7 @@
 //! A handler can be reached only through a [`Route`], and every constructor of one takes its [`Needs`]: a permission, and who may use it.
 
 use super::way_out;
+use crate::asked::Asked;
 use crate::audit::{self, Action};
 use crate::caller::{Needs, Permission};
 use crate::error::{ApiError, ApiResult};
@@ -181,7 +182,10 @@ async fn check(
     let mut refusal = admit(&api, needs, is_secret, &request).err();
     if refusal.is_some() {
         let (mut head, body) = request.into_parts();
-        refusal = way_out::refusal(&api, needs.audience, &mut head, body).await.or(refusal);
+        let is_logged_in = api.caller.credential.is_some();
+        let asked = if is_logged_in { Asked::read(&head, body).await } else { Asked::default() };
+        head.extensions.insert(asked.clone());
+        refusal = way_out::refusal(&api, needs.audience, &mut head, asked).await.or(refusal);
         request = Request::from_parts(head, Body::empty());
     }
     audit::recorded(api, (&action, refusal), request, &*answer).await

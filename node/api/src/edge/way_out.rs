@@ -3,30 +3,22 @@
 //! The route table knows only that a role is lacking in every stack. The way out is more exact: another command, or a
 //! grant for the stack that the request is about. It never tells a hidden object from an unknown one.
 
+use crate::asked::Asked;
 use crate::caller::Audience;
 use crate::error::ApiError;
-use crate::request::BODY_BYTES_MAX;
 use crate::state::Api;
-use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequestParts as _, RawPathParams};
 use http::StatusCode;
-use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use serde_json::Value;
 use shoal_model::access::{Access, Role, StackPattern};
-use shoal_model::netstate::STACK_LABEL;
 use shoal_wire::v1::PREFIX;
-use std::time::Duration;
-
-/// A refusal does not wait longer for the body of its request.
-const BODY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The better words for the refusal, if there are any.
 pub(super) async fn refusal(
     api: &Api,
     audience: Audience,
     head: &mut Parts,
-    body: Body,
+    asked: Asked,
 ) -> Option<ApiError> {
     let access = &api.caller.access;
     let Audience::Role(role) = audience else { return None };
@@ -40,7 +32,7 @@ pub(super) async fn refusal(
             )
         }
         Role::Viewer | Role::Deployer => {
-            let stack = named_stack(api, head, body).await.filter(|name| is_stack_name(name))?;
+            let stack = named_stack(api, head, asked).await.filter(|name| is_stack_name(name))?;
             access.require(role, Some(&stack)).err()?.to_string()
         }
     };
@@ -74,42 +66,18 @@ fn other_commands(access: &Access, path: &str) -> Option<String> {
 }
 
 /// The stack that the request names itself, or that of the object which it names, if the caller sees that.
-async fn named_stack(api: &Api, head: &mut Parts, body: Body) -> Option<String> {
-    let query = |wanted: &str| {
-        let mut pairs = form_urlencoded::parse(head.uri.query()?.as_bytes());
-        pairs.find(|(key, _)| key == wanted).map(|(_, value)| value.into_owned())
-    };
-    let (stack, volume) = (query("stack"), query("volume"));
+async fn named_stack(api: &Api, head: &mut Parts, asked: Asked) -> Option<String> {
     let segments = RawPathParams::from_request_parts(head, &()).await.ok();
     let name = segments.and_then(|segments| Some(segments.iter().next()?.1.to_owned()));
     if head.uri.path().strip_prefix(PREFIX).is_some_and(|path| path.starts_with("/stacks/")) {
         return name;
     }
-    if stack.is_some() {
-        return stack;
+    if asked.stack.is_some() {
+        return asked.stack;
     }
-    if let Some(name) = name.or(volume) {
-        // A volume may be given as `NAME@NODE`.
-        let stack = api.audit.ops.as_ref()?.stack_of(name.split('@').next()?)??;
-        return api.caller.access.sees(Some(&stack)).then_some(stack);
-    }
-    if !head.headers.get(CONTENT_TYPE)?.as_bytes().starts_with(b"application/json") {
-        return None;
-    }
-    let bytes = tokio::time::timeout(BODY_WAIT_MAX, to_bytes(body, BODY_BYTES_MAX)).await;
-    labelled(&serde_json::from_slice(&bytes.ok()?.ok()?).ok()?).map(str::to_owned)
-}
-
-/// The first stack that a label in the JSON asks for.
-fn labelled(json: &Value) -> Option<&str> {
-    match json {
-        Value::Object(fields) => {
-            let own = fields.get(STACK_LABEL).and_then(Value::as_str);
-            own.or_else(|| fields.values().find_map(labelled))
-        }
-        Value::Array(items) => items.iter().find_map(labelled),
-        _ => None,
-    }
+    // A volume may be given as `NAME@NODE`.
+    let stack = api.audit.ops.as_ref()?.stack_of(name.or(asked.volume)?.split('@').next()?)??;
+    api.caller.access.sees(Some(&stack)).then_some(stack)
 }
 
 /// An admin will paste the command, so the name must be neither a pattern nor a command of its own.

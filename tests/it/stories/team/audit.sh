@@ -113,6 +113,20 @@ refused marker-of-bind as ci docker service create -d --no-resolve-image --name 
 is 404 as ci status_of '/services/vault_db?marker-of-query=marker-of-value' -X DELETE
 is 401 status_of /info -H 'Authorization: Bearer marker-of-token'
 has 'watcher remove service shop_web refused' told --outcome refused
+# A refusal has the object's name and stack, whatever the client has sent for it.
+last_refusal() { field '{{.Action}} {{.Object}} {{.Stack}}' --outcome refused --user watcher; }
+refused deployer as watcher docker service scale -d shop_web=2
+is 'update service shop_web shop' last_refusal
+refused deployer as watcher docker network create -d overlay --label com.docker.stack.namespace=shop shop_more
+is 'create network shop_more shop' last_refusal
+is 403 as watcher status_of "/networks/$(docker network inspect -f '{{printf "%.9s" .Id}}' shop_default)" -X DELETE
+is 'remove network shop_default shop' last_refusal
+is 403 as watcher status_of "/shoal/v1/tasks/$(docker service ps -q --no-trunc shop_web | head -n 1)/tunnel" -X POST
+is 'enter task shop_web.1 shop' last_refusal
+is 403 as watcher status_of "/nodes/$(docker node inspect -f '{{.ID}}' worker1)" -X DELETE
+is 'remove node worker1' field '{{.Action}} {{.Object}}' --user watcher
+is 403 as watcher status_of "/containers/$plain/kill" -X POST
+is 'kill container plain' field '{{.Action}} {{.Object}}' --user watcher
 has 'anna read audit - refused' told --outcome refused
 is 'ci create service shop_bad refused' told --object shop_bad
 is 'ci failed not_found' field '{{.User}} {{.Outcome}} {{.Reason}}' --stack vault
@@ -127,6 +141,8 @@ test "${#credential}" -gt 20
 create bank_db --replicas 0 -l com.docker.stack.namespace=bank busybox true
 refused 'not found' as anna shoal svc exec bank_db true
 is 'anna bank_db refused hidden object' field '{{.User}} {{.Object}} {{.Outcome}} {{.Reason}}' --stack bank
+is 404 as anna status_of "/services/$(docker service inspect -f '{{.ID}}' bank_db)" -X DELETE
+is 'remove service bank_db hidden object' field '{{.Action}} {{.Object}} {{.Reason}}' --stack bank
 as anna shoal volume restore shop_data --as shop_copy 2>/dev/null || true
 is 'anna shop_data as shop_copy' field '{{.User}} {{.Object}}' --object shop_data
 api /shoal/v1/login/link -H 'Content-Type: application/json' -d '{"Code": "marker-of-code"}'
