@@ -85,6 +85,13 @@ impl Trail {
         self.amend(|draft| (draft.record.kind, draft.record.action) = (kind, words.to_owned()));
     }
 
+    /// Tells the trial of a cluster's restore from the real one.
+    pub(crate) fn restores(&self, dry_run: bool) {
+        if dry_run {
+            self.action(AuditKind::Read, "plan restore of cluster");
+        }
+    }
+
     /// Says why the request is about to be refused.
     pub(crate) fn because(&self, reason: &'static str) {
         self.amend(|draft| draft.record.reason = Some(reason.to_owned()));

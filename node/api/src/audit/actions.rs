@@ -237,6 +237,11 @@ impl Action {
         Record { kind: self.kind, action: words.to_owned(), object, stack, ..Record::default() }
     }
 
+    /// Whether it can make this node a manager, whose store only then says whether to record.
+    pub(super) fn may_start_manager(&self) -> bool {
+        self.kind == Write && self.route.starts_with("POST /swarm/")
+    }
+
     /// Whether it has plain words, and not only its method and path.
     #[cfg(test)]
     pub(crate) fn has_words(&self) -> bool {

@@ -58,7 +58,8 @@ pub(crate) async fn recorded(
     request: Request,
     answer: &(dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync),
 ) -> Result<Response, ApiError> {
-    if !is_recording(&api, action.when) {
+    let is_early = refusal.is_none() && action.may_start_manager() && recording(&api).is_none();
+    if !is_early && !is_recording(&api, action.when) {
         return match refusal {
             Some(refusal) => Err(refusal),
             None => Ok(answer(request, api).await),
@@ -75,6 +76,9 @@ pub(crate) async fn recorded(
         }
         trail.end(AuditOutcome::Refused, Some(word(&refusal.to_v1().code)));
         return Err(refusal);
+    }
+    if is_early {
+        return Ok(recorded_afterwards(api, Request::from_parts(head, body), answer).await);
     }
     let mut pending = None;
     if matches!(action.when, When::Recording | When::Always) && !api.caller.is_stranger() {
@@ -108,6 +112,22 @@ pub(crate) async fn recorded(
         None => {}
     }
     Ok(response)
+}
+
+/// Records a request, such as a restore, if it has made this node a manager that records. A machine that has an audit log
+/// records it in any case, because the cluster that it now has may be one that does not.
+async fn recorded_afterwards(
+    api: Api,
+    request: Request,
+    answer: &(dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync),
+) -> Response {
+    let response = answer(request, api.clone()).await;
+    let has_log = api.audit.ops.as_ref().is_some_and(|ops| ops.log().exists());
+    if recording(&api).is_some_and(|is_on| is_on || has_log) {
+        let (outcome, reason) = outcome_of(&response);
+        api.audit.end(outcome, reason);
+    }
+    response
 }
 
 /// Begins a write that is no request of HTTP, such as a call of gRPC.
@@ -152,10 +172,13 @@ fn trail_of(api: &Api, caller: &Caller, kind: AuditKind, words: &str) -> Trail {
     api.audit.for_request(caller, Noun::Other, record)
 }
 
-/// A request that comes through a tunnel was recorded by the manager at the other end.
 fn is_recording(api: &Api, when: When) -> bool {
-    let ops = api.audit.ops.as_ref().filter(|_| api.caller.confinement.is_none());
-    ops.and_then(|ops| ops.is_recording()).is_some_and(|is_on| is_on || when == When::Always)
+    recording(api).is_some_and(|is_on| is_on || when == When::Always)
+}
+
+/// `None` on a node that is no manager, and for a request through a tunnel, which the manager at the other end has recorded.
+fn recording(api: &Api) -> Option<bool> {
+    api.audit.ops.as_ref().filter(|_| api.caller.confinement.is_none())?.is_recording()
 }
 
 /// Names the object of a request that no handler will see. The trail itself looks up an object of the cluster in the path.
@@ -173,7 +196,8 @@ async fn name_refused(api: &Api, noun: Noun, in_path: Option<&str>, asked: Optio
 
 /// Clients mostly name containers by their ids, which say nothing once the container is gone.
 async fn name_container(api: &Api, noun: Noun, text: &str) {
-    let Ok(engine) = api.engine() else { return };
+    // The name goes only into the record, never to the caller.
+    let engine = api.engine_unchecked();
     let container = match noun {
         Noun::Container if !text.is_empty() => text.to_owned(),
         Noun::Exec => match engine.exec_inspect(text).await {

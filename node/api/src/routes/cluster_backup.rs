@@ -101,6 +101,7 @@ async fn check(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
 
 async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResult<StateSummary> {
     let RestoreQuery { dry_run, listen_addr, advertise_addr } = call.query;
+    api.audit.restores(dry_run);
     let body = call.body;
     let credentials = Credentials::parse(body.credentials.0.as_bytes());
     let credentials = credentials.map_err(|why| ApiError::field("Credentials", why))?;

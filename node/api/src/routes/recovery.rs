@@ -117,6 +117,7 @@ async fn backup(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> ApiResu
 
 async fn restore(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Body) -> ApiResult {
     let RestoreQuery { dry_run, listen_addr, advertise_addr } = query(&uri)?;
+    api.audit.restores(dry_run);
     let key = backup_key(&headers)?;
     let backup = axum::body::to_bytes(body, BACKUP_BYTES_MAX).await;
     let backup =

@@ -236,3 +236,11 @@ soon refused 'not a swarm manager' on worker1 docker node ls
 soon is 'worker1 create network' field '{{.Manager}} {{.Action}}' --object elsewhere
 host kill worker1
 refused 'the audit records of `worker1` are missing' shoal audit
+
+# A restore brings back users who were removed, and is recorded although it begins on a machine without a cluster.
+shoal swarm backup --key-file backup.key -o cluster.bak
+shoal swarm restore --dry-run --key-file backup.key cluster.bak
+docker swarm leave --force
+shoal swarm restore --key-file backup.key cluster.bak
+restores() { told --action 'restore' 2>/dev/null | grep cluster || true; }
+soon is 'root plan restore of cluster - ok root restore cluster - ok' restores
