@@ -3,6 +3,7 @@
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
 use futures_util::StreamExt as _;
+use shoal_backoff::Backoff;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::watch::{WATCH, WatchQuery};
 use std::time::Duration;
@@ -12,8 +13,9 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// A watch does not announce everything that a command waits for, so it looks again after this time anyway.
 const WATCH_PERIOD: Duration = Duration::from_millis(500);
-/// The pause between two attempts at a request.
-const RETRY_PERIOD: Duration = Duration::from_millis(250);
+/// The pauses between the attempts at a request grow, so that managers in trouble are not flooded.
+const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a request is repeated. That is long enough for an election.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A stream that breaks this often in a row, each time before it is [`STREAM_AGE_MIN`] old, has another fault than its
@@ -109,13 +111,15 @@ pub(crate) async fn retry_for<T>(
     mut request: impl AsyncFnMut() -> Result<T>,
 ) -> Result<T> {
     let end = Instant::now() + limit;
-    let attempt = async || match request().await {
-        Err(error) if is_retryable(&error, client.has_had_answer()) && Instant::now() < end => {
-            Ok(Look::Pending)
+    let mut backoff = Backoff::new(RETRY_PAUSE_FIRST, RETRY_PAUSE_MAX);
+    loop {
+        match request().await {
+            Err(error) if is_retryable(&error, client.has_had_answer()) && Instant::now() < end => {
+                sleep_until(end.min(Instant::now() + backoff.next_pause())).await;
+            }
+            outcome => return outcome,
         }
-        outcome => outcome.map(Look::Done),
-    };
-    wait_until(Changes::every(RETRY_PERIOD), attempt).await
+    }
 }
 
 /// Calls `follow`, which reads a stream to its end, and again each time the stream ends because its manager is lost. It
@@ -174,6 +178,7 @@ pub(crate) const fn is_retryable(error: &CliError, has_answered: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connection::dial::{Dialer, Endpoint};
     use futures_util::stream;
     use hyper::StatusCode;
     use hyper::body::Bytes;
@@ -205,6 +210,20 @@ mod tests {
         assert!(lost.to_string().ends_with("goes on: see `shoal svc ps web`"));
         let refused = goes_on(CliError::refused("no room"), "shoal svc ps web");
         assert!(!refused.to_string().contains("goes on"));
+    }
+
+    #[tokio::test]
+    async fn the_attempts_at_a_request_become_rarer() {
+        let dialer = Dialer::new(&Endpoint::plain("unix:///unused".to_owned())).unwrap();
+        let mut attempts = 0;
+        let request = async || {
+            attempts += 1;
+            let (status, code) = (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable);
+            Err::<(), _>(CliError::Daemon { status, code, message: String::new() })
+        };
+        let limit = RETRY_PAUSE_FIRST * 8;
+        assert!(retry_for(&Client::untrusted(dialer), limit, request).await.is_err());
+        assert!((2..=6).contains(&attempts), "{attempts}");
     }
 
     #[tokio::test]

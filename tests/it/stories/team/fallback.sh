@@ -32,3 +32,7 @@ has 'https://localhost:7443/#code=' as carl shoal ui --link
 
 host plug manager1
 soon is 401 as ci status_of /shoal/v1/whoami
+
+# The outage has refused nobody.
+reasons() { (set -o pipefail; shoal audit --outcome refused --format '{{.Reason}}' | sort -u); }
+soon is 'unknown credential' reasons

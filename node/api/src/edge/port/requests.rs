@@ -132,13 +132,16 @@ impl Requests {
         address: SocketAddr,
     ) -> ApiResult<Authenticated> {
         self.api.control.authenticate(digest).map_err(|refused| {
-            let (status, reason) = match refused {
-                LoginRefusal::Unknown => (StatusCode::UNAUTHORIZED, "unknown credential"),
-                LoginRefusal::Expired => (StatusCode::UNAUTHORIZED, "expired credential"),
-                LoginRefusal::OutOfTouch => (StatusCode::SERVICE_UNAVAILABLE, "no leader"),
+            let reason = match refused {
+                LoginRefusal::Unknown => "unknown credential",
+                LoginRefusal::Expired => "expired credential",
+                // The credential was not judged, so this is no refusal.
+                LoginRefusal::OutOfTouch => {
+                    return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, refused.to_string());
+                }
             };
             crate::audit::stranger_refused(&self.api, address, Some(digest), reason);
-            ApiError::new(status, refused.to_string())
+            ApiError::new(StatusCode::UNAUTHORIZED, refused.to_string())
         })
     }
 
