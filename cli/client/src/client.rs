@@ -25,6 +25,7 @@ use shoal_model::reach::Purpose;
 pub(crate) use shoal_wire::docker::system::AuthConfig;
 use shoal_wire::docker::system::Version;
 use shoal_wire::docker::value::{ErrorResponse, Updated};
+use shoal_wire::v1::identity::{Role, WHOAMI};
 use shoal_wire::v1::limit::Limit;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
 use std::io;
@@ -247,6 +248,30 @@ impl Client {
         let mut levels =
             version.components.iter().filter_map(|part| part.details.get("FeatureLevel"));
         Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level::V0_2)))
+    }
+
+    /// The user's highest role in any stack. A command asks for it rather than trying what may be refused, because each
+    /// refusal is a warning in the audit log.
+    pub(crate) async fn highest_role(&self) -> Result<Option<Role>> {
+        // Whoever reaches a daemon's own socket is root.
+        if !self.dialer.is_tcp() {
+            return Ok(Some(Role::Admin));
+        }
+        match self.of_cluster().v1(&WHOAMI, &[]).send().await {
+            // A daemon of 0.1.0 has no users.
+            Err(error) if error.is_not_found() => Ok(Some(Role::Admin)),
+            Err(error) => Err(error),
+            Ok(me) if me.admin => Ok(Some(Role::Admin)),
+            Ok(me) if me.grants.iter().any(|grant| grant.role == Role::Deployer) => {
+                Ok(Some(Role::Deployer))
+            }
+            Ok(me) => Ok(me.grants.first().map(|grant| grant.role)),
+        }
+    }
+
+    /// Whether the user is an admin, who alone sees what belongs to one machine.
+    pub(crate) async fn is_admin(&self) -> Result<bool> {
+        Ok(self.highest_role().await? == Some(Role::Admin))
     }
 
     /// Whether the daemon has answered any request of this client.

@@ -63,7 +63,8 @@ impl Handler for FindNode {
 
 impl Handler for FindNetwork {
     async fn handle(self, call: Call<'_>) -> Result<NetworkView, Failure> {
-        let found = find_network(call.state, &self.0, |network| call.sight().sees_network(network))?;
+        let found =
+            find_network(call.state, &self.0, |network| call.sight().sees_network(network))?;
         Ok(network::view(call.state, found))
     }
 }
@@ -94,9 +95,8 @@ pub fn identify(state: &State, noun: Noun, text: &str) -> Option<Named> {
         name: name.to_owned(),
         stack: stack.map(str::to_owned),
     };
-    let service = || {
-        find_service(state, text, |_| true).map(|found| named(&found.spec.name, found.stack()))
-    };
+    let service =
+        || find_service(state, text, |_| true).map(|found| named(&found.spec.name, found.stack()));
     let secret = |kind| {
         find_secret(state, kind, text, |_| true).map(|found| named(&found.spec.name, found.stack()))
     };

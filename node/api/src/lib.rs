@@ -10,6 +10,7 @@
 //!   answers for a caller that may only read. See docs/reference/permissions.md.
 //! * `edge/port` is the access port, which authenticates each request. See docs/reference/access-port.md.
 //! * `audit` records each write and refusal as it passes the route table, and `audit_trail` lets a handler name its object.
+//!   `asked` reads what a refused request names in its query and its body.
 //! * `routes` has the handlers, and `convert` the pure conversions between Docker's JSON and our types.
 //! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
 //!   declared in `shoal_queries`.

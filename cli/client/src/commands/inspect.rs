@@ -7,6 +7,7 @@ use crate::error::{CliError, Result};
 use hyper::StatusCode;
 use serde_json::Value;
 use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::identity::Role;
 
 /// The kinds of objects that `inspect` tries, in Docker's order.
 const KINDS: [&str; 9] =
@@ -17,13 +18,31 @@ pub(crate) async fn any(client: &Client, args: InspectArgs, kind: Option<&str>) 
         let known = KINDS.join(", ");
         return Err(CliError::Refused(format!("unknown type '{kind}': expected one of {known}")));
     }
-    inspect_each(&args.names, &args.format, async |name| first(client, name, kind, args.size).await)
-        .await
+    let role = if kind.is_none() { client.highest_role().await? } else { None };
+    let is_tried =
+        |tried: &&str| kind.map_or_else(|| is_open_to(role, tried), |kind| kind == *tried);
+    let kinds: Vec<_> = KINDS.into_iter().filter(is_tried).collect();
+    let first = async |name: &str| first(client, name, (kind, &kinds), args.size).await;
+    inspect_each(&args.names, &args.format, first).await
 }
 
-/// The first object of that name.
-async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> Result<Value> {
-    for tried in KINDS.into_iter().filter(|tried| kind.is_none_or(|kind| kind == *tried)) {
+/// Only admins see the containers and volumes of a machine, and viewers no images.
+fn is_open_to(role: Option<Role>, kind: &str) -> bool {
+    match kind {
+        "container" | "volume" => role == Some(Role::Admin),
+        "image" => matches!(role, Some(Role::Admin | Role::Deployer)),
+        _ => true,
+    }
+}
+
+/// The first object of that name among `kinds`. `kind` is the one that the user has asked for.
+async fn first(
+    client: &Client,
+    name: &str,
+    (kind, kinds): (Option<&str>, &[&str]),
+    size: bool,
+) -> Result<Value> {
+    for &tried in kinds {
         let call = match tried {
             "container" => client.get(&["containers", name, "json"]).query(&[("size", size)]),
             "image" => client.get(&["images", name, "json"]),
@@ -37,7 +56,7 @@ async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> R
                 code: ErrorCode::NotAManager | ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
                 ..
             }) if kind.is_none() => {}
-            // Only admins see the objects of a machine.
+            // The read-only socket shows no images.
             Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) if kind.is_none() => {}
             // Not every name can be that of an image.
             Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. })

@@ -238,7 +238,7 @@ host kill worker1
 refused 'the audit records of `worker1` are missing' shoal audit
 
 # A restore brings back users who were removed, and is recorded although it begins on a machine without a cluster.
-shoal swarm backup --key-file backup.key -o cluster.bak
+shoal swarm backup --key-file backup.key cluster.bak
 shoal swarm restore --dry-run --key-file backup.key cluster.bak
 docker swarm leave --force
 shoal swarm restore --key-file backup.key cluster.bak

@@ -28,8 +28,16 @@ is 'STACKS KIND NAME DETAIL blog image busybox' shoal stack allow blog --image b
 has 'blog: nothing beyond' shoal stack disallow blog --image busybox
 invite dan --role deployer --stack 'shop*' --hostname shop.test
 invite vera --role viewer --stack 'shop*'
-dan() { as dan shoal "$@"; }
-vera() { as vera shoal "$@"; }
+# `unrefused NAME COMMAND…` works like `as`. A command that succeeds must have left no refusal in the audit log.
+unrefused() {
+    local last=(shoal audit -n 1 --user "$1" --outcome refused --format '{{.ID}} {{.Action}}') before after
+    before=$("${last[@]}")
+    as "$@" || return
+    after=$("${last[@]}")
+    [ "$after" = "$before" ] || { echo "$* has left the refusal $after" >&2; return 1; }
+}
+dan() { unrefused dan shoal "$@"; }
+vera() { unrefused vera shoal "$@"; }
 forward() { remote sh -c 'echo $$ >forward.pid; exec "$0" svc port-forward shop_web 18080:80' "$SHOAL"; }
 
 has shop_web dan stack deploy --plan -c compose.yaml shop
@@ -88,10 +96,14 @@ shows shop_data volume inspect shop_data
 shows shop_more secret ls
 shows shop_default network ls
 shows shop.test route ls
+shoal cert config --directory https://127.0.0.1:1/directory --skip-check
+shoal svc update -d --route-add shop.example.com:80 shop_web
 for list in cert route; do
-    soon has 'only an admin can see the reason' dan $list ls
-    lacks 'only an admin' shoal $list ls
+    soon has 127.0.0.1:1 shoal $list ls
+    has 'only an admin can see the reason' dan $list ls
+    lacks 127.0.0.1:1 dan $list ls
 done
+shoal svc update -d --route-rm shop.example.com shop_web
 shows worker1 node ls
 shows shop_web events --since 1h --until 0s
 shows shop_web events --stack shop --since 1h --until 0s
@@ -132,7 +144,7 @@ wait $following || true
 
 # Docker's client.
 invite vic --role viewer --stack 'shop*'
-as dan docker stack deploy -c compose.yaml shop2
+unrefused dan docker stack deploy -c compose.yaml shop2
 as dan docker stack deploy --resolve-image never -c compose.yaml shop2
 for user in dan vic; do
     is 'shop shop2' sorted as $user docker stack ls --format '{{.Name}}'
@@ -142,7 +154,7 @@ for user in dan vic; do
     has 'Is Manager: true' as $user docker info
 done
 refused 'shoal user grant' as vic docker stack rm shop2
-as dan docker stack rm shop2
+unrefused dan docker stack rm shop2
 has 'Nothing found' as dan docker stack rm bank
 dan stack rm shop
 is bank docker stack ls --format '{{.Name}}'

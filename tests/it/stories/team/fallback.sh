@@ -17,6 +17,7 @@ soon is 503 as ci status_of /shoal/v1/whoami
 client_host=manager2
 is anna as anna shoal whoami -f '{{.Name}}'
 has 'using the manager' as anna shoal whoami
+has NAME as anna shoal volume ls
 
 # What is handed out now leads to a manager that is up. A link for the browser has the address that the client has used.
 second=$(docker node inspect -f '{{.Status.Addr}}' manager2):7443

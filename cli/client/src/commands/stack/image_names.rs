@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use shoal_compose::{LABEL_IMAGE, Stack};
 use shoal_model::reference::Reference;
 use shoal_wire::docker::mount::MountType;
-use shoal_wire::v1::identity::WHOAMI;
 use std::collections::BTreeMap;
 
 /// The new names of images, by those in the files.
@@ -19,7 +18,7 @@ type Names = BTreeMap<Reference, String>;
 /// Renames the images if the user needs that. With `no_build`, only those that were built for the stack before.
 pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) -> Result<()> {
     let builds = stack.services.iter().any(|service| service.build.is_some());
-    if !builds || is_admin(client).await? {
+    if !builds || client.is_admin().await? {
         return Ok(());
     }
     let mut names = built_names(stack)?;
@@ -29,17 +28,6 @@ pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) ->
     }
     rename(stack, &names);
     Ok(())
-}
-
-async fn is_admin(client: &Client) -> Result<bool> {
-    // Whoever reaches a daemon's own socket is root.
-    if !client.dialer.is_tcp() {
-        return Ok(true);
-    }
-    match client.v1(&WHOAMI, &[]).send().await {
-        Err(error) if error.is_not_found() => Ok(true),
-        answer => Ok(answer?.admin),
-    }
 }
 
 fn built_names(stack: &Stack) -> Result<Names> {

@@ -43,19 +43,20 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
                 client.post(&["volumes", "create"]).body(&request).json::<Volume>().await?;
             print(&format!("{}\n", volume.name))
         }
-        VolumeCommand::Ls { list, cluster: true } => ls_cluster(client, list).await,
-        VolumeCommand::Ls { list, cluster: false } => ls(client, list).await,
-        VolumeCommand::Inspect { format, volumes, cluster: true } => {
-            inspect_each(&volumes, &format, async |name| of_cluster(client, name).await).await
+        // Only admins see the volumes of a machine. Everybody else means those of the cluster.
+        VolumeCommand::Ls { list, cluster } => {
+            if cluster || !client.is_admin().await? {
+                return ls_cluster(&client.of_cluster(), list).await;
+            }
+            ls(client, list).await
         }
-        VolumeCommand::Inspect { format, volumes, cluster: false } => {
+        VolumeCommand::Inspect { format, volumes, cluster } => {
+            let cluster = cluster || !client.is_admin().await?;
             inspect_each(&volumes, &format, async |name| {
-                match client.get(&["volumes", name]).json().await {
-                    Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) => {
-                        of_cluster(client, name).await
-                    }
-                    answer => or_elsewhere(client, name, answer).await,
+                if cluster {
+                    return of_cluster(&client.of_cluster(), name).await;
                 }
+                or_elsewhere(client, name, client.get(&["volumes", name]).json().await).await
             })
             .await
         }
@@ -109,13 +110,7 @@ async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Resu
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = [("filters", filters(&args.filters)?)];
-    let mut found = match client.get(&["volumes"]).query(&options).json::<VolumeList>().await {
-        // Only admins see the volumes of a machine. Everybody else means those of the cluster.
-        Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) => {
-            return ls_cluster(client, args).await;
-        }
-        answer => answer?,
-    };
+    let mut found: VolumeList = client.get(&["volumes"]).query(&options).json().await?;
     found.volumes.sort_by_key(|volume| human::natural_order(&volume.name));
     let rows = list::rows(found.volumes.iter().map(disk_usage::volume_row));
     let style = style(&args, "volumesFormat", "Name").with_raw(disk_usage::VOLUME_RAW);
