@@ -153,8 +153,16 @@ fn verdict(volume: &Volume, sender: NodeId, id: OperationId, reported: Verdict) 
 }
 
 fn holding(volume: &Volume, reported: Held) -> Held {
-    let Held { layout, size_bytes, is_fenced, backup, copy_problems, freeze_problem, check } =
-        reported;
+    let Held {
+        layout,
+        size_bytes,
+        is_fenced,
+        backup,
+        copy_problems,
+        freeze_problem,
+        check,
+        is_foreign,
+    } = reported;
     let status = &volume.status;
     let size_bytes = size_bytes.map(|size| {
         let is_near = |stored: &u64| stored.abs_diff(size) < SIZE_STEP_BYTES.max(stored / 16);
@@ -176,6 +184,7 @@ fn holding(volume: &Volume, reported: Held) -> Held {
         copy_problems: problems.collect(),
         check,
         freeze_problem: freeze_problem.as_deref().map(text),
+        is_foreign,
     }
 }
 

@@ -111,11 +111,21 @@ pub(crate) fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
         .map(|(name, _)| format!("volume `{name}` is not backed up: a preview makes no backups"))
 }
 
-/// Whether the preview has made this volume.
+/// Whether the preview has made this volume. That says nothing about the data that is in it now.
 pub(crate) fn has_made(stack: &Stack, volume: &Volume) -> bool {
     stack.expiry.is_some()
         && volume.stack() == Some(&stack.name)
         && is_marked(stack.id, &volume.labels)
+}
+
+/// The preview that has made this volume.
+pub(crate) fn maker<'a>(state: &'a State, volume: &Volume) -> Option<&'a Stack> {
+    state.stack_by_name(volume.stack()?).filter(|stack| has_made(stack, volume))
+}
+
+/// Notes that the volume has got data from elsewhere, or may have. If it is a preview's, it then outlives that.
+pub(crate) fn note_foreign_data(state: &State, volume: &mut Volume) {
+    volume.status.has_foreign_data |= maker(state, volume).is_some();
 }
 
 fn is_marked(id: StackId, labels: &Labels) -> bool {
@@ -165,8 +175,7 @@ pub(crate) fn check_policy(
     volume: &Volume,
     policy: &VolumePolicy,
 ) -> Result<(), Failure> {
-    let stack = volume.stack().and_then(|name| state.stack_by_name(name));
-    match stack.filter(|stack| policy.backup.is_some() && has_made(stack, volume)) {
+    match maker(state, volume).filter(|_| policy.backup.is_some()) {
         Some(stack) => Err(no_backups(&volume.name, &stack.name)),
         None => Ok(()),
     }

@@ -1,6 +1,7 @@
 //! Takes an expired preview apart: first its services, then their data, networks and secrets, and last its record.
 //!
-//! Whatever something outside of the preview uses stays, as after `stack rm`.
+//! Whatever something outside of the preview uses stays, as after `stack rm`. So does all data that the preview has not made,
+//! and what an operation has set aside for the user.
 
 use super::preview::{has_made, may_name, outsiders};
 use super::volumes::changes::update;
@@ -59,13 +60,17 @@ fn goes(state: &State, stack: &Stack, volume: &Volume) -> bool {
             || volume.used_by.iter().any(|slot| !slot.service.starts_with(&start))
             || names.any(|name| may_name(name, &volume.name))
     };
-    has_made(stack, volume) && (volume.status.is_discarded || !is_wanted_outside())
+    let status = &volume.status;
+    has_made(stack, volume)
+        && (status.is_discarded || !(status.has_foreign_data || is_wanted_outside()))
 }
 
 fn volume_step(state: &State, stored: &Volume) -> Option<StoreAction> {
     let status = &stored.status;
     if status.is_discarded {
-        return status.former.is_empty().then(|| removal(stored));
+        let is_done = status.former.iter().all(|former| former.fate == Fate::Keep)
+            && state.unsettled_node(stored).is_none();
+        return is_done.then(|| removal(stored));
     }
     let is_busy = status.operation.as_ref().is_some_and(|work| state.node(work.target).is_some());
     // After a recovery, the disk may have newer data than the record knows.
@@ -83,7 +88,9 @@ fn volume_step(state: &State, stored: &Volume) -> Option<StoreAction> {
         aside_as: None,
         replaced_at: None,
     });
-    status.former.iter_mut().for_each(|former| former.fate = Fate::Discard);
+    // What a move has left behind is only a copy of the present data.
+    let moved = status.former.iter_mut().filter(|former| former.fate == Fate::KeepUntilRun);
+    moved.for_each(|former| former.fate = Fate::Discard);
     status.copies.clear();
     (status.operation, status.problem, status.is_failover_armed) = (None, None, false);
     // No task gets a volume that awaits its data.

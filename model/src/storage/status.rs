@@ -62,9 +62,12 @@ pub struct VolumeStatus {
     #[serde(default, with = "Added::<9, 483>")]
     pub history_first_epoch: u64,
     /// The volume goes with the preview that has made it. Its present data is then listed in [`Self::former`] too, and the
-    /// record is removed when that list is empty.
+    /// record is removed when that list has nothing more to discard.
     #[serde(default, with = "Setting::<9, 763>")]
     pub is_discarded: bool,
+    /// It is a preview's volume, and has had data that the preview may not have made. It then never goes with the preview.
+    #[serde(default, with = "Setting::<9, 820>")]
+    pub has_foreign_data: bool,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

@@ -160,6 +160,9 @@ pub struct Held {
     /// The end of the check of the repository that is wanted, or why it has come to no verdict.
     #[serde(default, with = "Added::<9, 30>")]
     pub check: Option<(OperationId, Result<CheckVerdict, ReportedError>)>,
+    /// It is a preview's volume, and the node has found the data under its name, without the preview's label.
+    #[serde(default, with = "Added::<9, 821>")]
+    pub is_foreign: bool,
 }
 
 /// How far the target of an operation is.

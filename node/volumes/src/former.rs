@@ -50,6 +50,15 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
     Ok(())
 }
 
+/// Whether this is a preview's volume, and the preview has not made the local volume of its name. A volume takes over a
+/// directory that it finds in its first epoch, and one that is put in its place by hand.
+pub(crate) async fn is_foreign(context: &Context) -> Result<bool> {
+    let volume = context.volume();
+    let Some(mark) = volume.labels.get(PREVIEW_LABEL) else { return Ok(false) };
+    let labels = context.engine.volume_inspect(&volume.name).await?.labels;
+    Ok(labels.get(PREVIEW_LABEL) != Some(mark))
+}
+
 /// Renames the volume that still has the name, if it is that data and not a new one of the user's.
 async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Result<Option<String>> {
     let volume = context.volume();
@@ -61,9 +70,8 @@ async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Resu
     }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
     let is_that_data = if volume.status.is_discarded && former.epoch == 1 {
-        // In its first epoch a volume takes over a directory of its name, which the preview has not made.
-        let labels = context.engine.volume_inspect(&volume.name).await?.labels;
-        labels.get(PREVIEW_LABEL) == volume.labels.get(PREVIEW_LABEL)
+        // The holder may not have got to report this.
+        !is_foreign(context).await?
     } else {
         is_former_data(&volume, former, local.stamp)
     };

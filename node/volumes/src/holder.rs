@@ -5,7 +5,7 @@ use crate::error::{Result, VolumeError};
 use crate::holdings::Holdings;
 use crate::jobs::Retries;
 use crate::orders::{Guard, is_present_data};
-use crate::{backup, images, moving};
+use crate::{backup, former, images, moving};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
@@ -115,7 +115,8 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     };
     context.insist(first).await;
     let size_bytes = context.volume().status.size_bytes;
-    let held = Held { layout: local.layout, size_bytes, ..Held::default() };
+    let is_foreign = context.insist(|| former::is_foreign(context).boxed()).await;
+    let held = Held { layout: local.layout, size_bytes, is_foreign, ..Held::default() };
     context.report(|report| report.held = Some(held));
     context.note_looked_at_data();
     let _copied = (local.layout == Layout::Btrfs).then(|| holdings.add(context));

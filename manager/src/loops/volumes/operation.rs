@@ -2,12 +2,12 @@
 //! gives the operation up, which opens the volume again on its holder.
 
 use super::inputs::Inputs;
-use crate::rules::Pass;
 use crate::rules::task::orphan;
 use crate::rules::volumes::changes::{end_operation, forget_history};
 use crate::rules::volumes::failover::instant;
 use crate::rules::volumes::placement::{UnfitNode, check_tasks, mates};
 use crate::rules::volumes::stamps;
+use crate::rules::{Pass, preview};
 use crate::store::RepositoryError;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
@@ -291,6 +291,14 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     let next_epoch = volume.next_epoch();
     if !matches!(operation.source, Source::Holder | Source::Copy) {
         forget_history(volume, next_epoch, inputs.now);
+    }
+    let is_own_data = match operation.source {
+        // While the record is in doubt, nobody knows whose data has the volume's name.
+        Source::Holder | Source::Copy | Source::Empty => volume.status.doubt.is_none(),
+        Source::Backup { .. } | Source::Local(_) => false,
+    };
+    if !is_own_data {
+        preview::note_foreign_data(inputs.state, volume);
     }
     let rivals = rivals(inputs, volume, &operation);
     let status = &mut volume.status;

@@ -1,11 +1,11 @@
 //! Brings into a volume what its nodes report and what its services declare.
 
 use super::inputs::Inputs;
-use crate::rules::Pass;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
 use crate::rules::volumes::stamps::confirmed_epoch;
 use crate::rules::volumes::{group, protection};
+use crate::rules::{Pass, preview};
 use shoal_model::volume::{Fate, Step};
 use shoal_model::{NodeId, Volume, level};
 use std::time::Duration;
@@ -24,6 +24,9 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
         volume.status.awaits_data = false;
         volume.status.layout = held.layout;
         volume.status.size_bytes = held.size_bytes.or(volume.status.size_bytes);
+        if held.is_foreign {
+            preview::note_foreign_data(inputs.state, volume);
+        }
     }
     let mut copies = std::mem::take(&mut volume.status.copies);
     copies.retain(|copy| inputs.state.node(copy.node_id).is_some());
@@ -69,6 +72,7 @@ pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     if std::mem::replace(&mut volume.epoch, epoch) != epoch {
         // The data may have been replaced in the epochs between.
         forget_history(volume, epoch, inputs.now);
+        preview::note_foreign_data(inputs.state, volume);
     }
 }
 
