@@ -55,8 +55,15 @@ pub struct Expiry {
     /// How long the preview lasts after each of its deployments.
     pub lifetime_ms: u64,
     pub at: Timestamp,
-    /// The removal has begun, and nothing stops it any more.
+    /// The removal has begun, and only a recovery of the cluster stops it.
     pub is_removing: bool,
+}
+
+impl Expiry {
+    /// That of a preview whose removal has not begun.
+    pub const fn new(lifetime_ms: u64, at: Timestamp) -> Self {
+        Self { lifetime_ms, at, is_removing: false }
+    }
 }
 
 /// One version of a stack. Its content is the parts with its `deployment_id`.

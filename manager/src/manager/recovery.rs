@@ -7,7 +7,7 @@ use crate::issuer::{IssueError, Issuer};
 use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
 use crate::role_manager::manager_peers;
 use crate::rules::volumes::changes::after_recovery;
-use crate::rules::{IdSource, entrance, records};
+use crate::rules::{IdSource, entrance, preview, records};
 use crate::store::snapshot::{ImportError, Importer, export};
 use crate::store::{State, Violation, check_invariants, role_now};
 use shoal_model::cluster::UnlockKey;
@@ -186,6 +186,7 @@ impl Recovery {
             actions.push(StoreAction::Create(Object::Node(Box::new(node))));
         }
         actions.extend(state.volumes().filter_map(|volume| after_recovery(volume, level, now)));
+        actions.extend(state.stacks().filter_map(|stack| preview::after_recovery(stack, now)));
         let mut next = Cluster::clone(&cluster);
         if cluster.spec.autolock && cluster.unlock_key != sealed_with {
             // The operator may have thrown the stored key away since.

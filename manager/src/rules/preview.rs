@@ -18,6 +18,9 @@ use std::time::Duration;
 /// From a second to a year.
 const LIFETIMES_MS: RangeInclusive<u64> = 1_000..=366 * 24 * 3_600_000;
 
+/// A preview lasts at least this long after a recovery of the cluster.
+const RECOVERED_LIFETIME_MIN: Duration = Duration::from_secs(24 * 3_600);
+
 /// The id of the stack once the request is committed, if it is a preview then.
 pub(crate) fn id_after(state: &State, request: &DeployStack) -> Option<StackId> {
     match state.stack_by_name(&request.name) {
@@ -52,7 +55,7 @@ pub(crate) fn expiry_after(
         )));
     }
     let at = now.plus(Duration::from_millis(lifetime_ms));
-    Ok(Some(Expiry { lifetime_ms, at, is_removing: false }))
+    Ok(Some(Expiry::new(lifetime_ms, at)))
 }
 
 /// Docker's client makes the objects of a stack, but no record of it.
@@ -87,6 +90,15 @@ pub(crate) fn begin_removal(stack: &Stack) -> Option<StoreAction> {
         stack.deployment.error = Some("the preview has expired, or was removed".to_owned());
     }
     Some(StoreAction::Update(Object::Stack(Box::new(stack))))
+}
+
+/// The change of a preview in a state that may be weeks old. It may have got more time since, or its name may be that of
+/// another stack by now. So its time begins anew, also if it was being removed.
+pub(crate) fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
+    let Expiry { lifetime_ms, at, .. } = stack.expiry?;
+    let lifetime = Duration::from_millis(lifetime_ms).max(RECOVERED_LIFETIME_MIN);
+    let expiry = Some(Expiry::new(lifetime_ms, at.max(now.plus(lifetime))));
+    Some(StoreAction::Update(Object::Stack(Box::new(Stack { expiry, ..stack.clone() }))))
 }
 
 /// The spec as the preview `id` runs it: without backups, and with the mark for the volumes that it makes.

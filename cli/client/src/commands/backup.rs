@@ -118,6 +118,14 @@ fn show(state: &StateSummary) -> Result<()> {
          Lost:     any change after {changed_at}; tasks created since then are stopped\n",
         list(&state.services),
         list(&state.demoted),
+    ))?;
+    if state.previews.is_empty() {
+        return Ok(());
+    }
+    print(&format!(
+        "Previews: {}\n{:10}each is removed with its data once its whole time, and at least a day, has passed anew\n",
+        list(&state.previews),
+        "",
     ))
 }
 

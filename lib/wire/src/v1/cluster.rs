@@ -143,4 +143,7 @@ pub struct StateSummary {
     pub secrets: usize,
     /// The names of the managers that become workers.
     pub demoted: Vec<String>,
+    /// The names of the previews. The time of each begins anew, and is at least a day.
+    #[serde(default)]
+    pub previews: Vec<String>,
 }

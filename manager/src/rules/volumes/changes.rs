@@ -5,7 +5,7 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::volume::found::Doubt;
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::{Backups, Failure, Outcome};
-use shoal_model::volume::{Layout, Operation, Snapshots, Source, Step, VolumePolicy};
+use shoal_model::volume::{Fate, Layout, Operation, Snapshots, Source, Step, VolumePolicy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, level};
 
 pub(crate) fn update(volume: Volume) -> StoreAction {
@@ -69,6 +69,13 @@ pub(crate) fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Opt
         end_operation(&mut volume, Some("the cluster was recovered".to_owned()), now);
     }
     volume.status.is_failover_armed = false;
+    // Its preview is no longer being removed.
+    if std::mem::take(&mut volume.status.is_discarded) {
+        let status = &mut volume.status;
+        status.awaits_data = false;
+        status.former.retain(|former| former.epoch < stored.epoch);
+        status.former.iter_mut().for_each(|former| former.fate = Fate::Keep);
+    }
     if level >= shoal_model::level::V0_2 && volume.has_local_data() {
         volume.status.doubt.get_or_insert(Doubt::Recovered);
     }

@@ -197,10 +197,14 @@ pub(super) fn summary(node: &Context, state: &store::State) -> StateSummary {
     let mut services: Vec<_> =
         state.services().filter(|it| !it.pending_delete).map(|it| it.spec.name.clone()).collect();
     services.sort();
+    let previews = state.stacks().filter(|stack| stack.expiry.is_some());
+    let mut previews: Vec<_> = previews.map(|stack| stack.name.clone()).collect();
+    previews.sort();
     StateSummary {
         cluster_id: state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
         changed_at: metas.map(|meta| meta.updated_at).max().unwrap_or_default().rfc3339(),
         services,
+        previews,
         nodes: state.nodes().count(),
         networks: state.networks().count(),
         secrets: state.secrets().count(),
