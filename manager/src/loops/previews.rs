@@ -7,8 +7,8 @@ use shoal_model::Timestamp;
 
 #[derive(Debug, Default)]
 pub(super) struct PreviewLoop {
-    /// The time of the first pass.
-    start: Option<Moment>,
+    /// The last pass, with its steady time.
+    last: Option<Moment>,
     /// Whether the last pass has seen a preview that is being removed.
     is_removing: bool,
 }
@@ -16,8 +16,10 @@ pub(super) struct PreviewLoop {
 impl PreviewLoop {
     /// The time, without the jumps forward that the clock has made under this leader. A wrong clock must delete no data.
     fn steady_time(&mut self, now: Moment) -> Timestamp {
-        let start = self.start.get_or_insert(now);
-        now.wall.min(start.wall.plus(now.elapsed.saturating_sub(start.elapsed)))
+        let last = self.last.unwrap_or(now);
+        let wall = now.wall.min(last.wall.plus(now.elapsed.saturating_sub(last.elapsed)));
+        self.last = Some(Moment { wall, elapsed: now.elapsed });
+        wall
     }
 }
 
@@ -65,10 +67,10 @@ mod tests {
             elapsed: Duration::from_secs(elapsed),
         };
         let mut previews = PreviewLoop::default();
-        let times = [at(1_000, 0), at(1_010, 10), at(90_000, 20), at(500, 30)];
+        let times = [at(1_000, 0), at(1_010, 10), at(90_000, 20), at(500, 30), at(1_040, 40)];
         assert_eq!(
             times.map(|now| previews.steady_time(now).seconds()),
-            [1_000, 1_010, 1_020, 500]
+            [1_000, 1_010, 1_020, 500, 510]
         );
     }
 }
