@@ -1,6 +1,7 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
 use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed};
+use crate::rules::preview;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
 use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
@@ -75,7 +76,8 @@ pub(super) fn not_backed_up(
     let writer = |volume: &Volume| {
         let is_in_memory = volume.options.get("type").is_some_and(|kind| kind == "tmpfs");
         let is_bare = volume.policy.backup.is_none() && volume.materialized;
-        let is_meant = volume.declared.off.contains(&Protection::Backups);
+        let is_meant = volume.declared.off.contains(&Protection::Backups)
+            || preview::maker(state, volume).is_some();
         if !is_bare || !volume.has_local_data() || is_in_memory || is_meant {
             return None;
         }
