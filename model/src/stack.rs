@@ -57,12 +57,14 @@ pub struct Expiry {
     pub at: Timestamp,
     /// The removal has begun, and only a recovery of the cluster stops it.
     pub is_removing: bool,
+    /// The removal has begun because the time was up, and not by a user's wish.
+    pub has_expired: bool,
 }
 
 impl Expiry {
     /// That of a preview whose removal has not begun.
     pub const fn new(lifetime_ms: u64, at: Timestamp) -> Self {
-        Self { lifetime_ms, at, is_removing: false }
+        Self { lifetime_ms, at, is_removing: false, has_expired: false }
     }
 }
 

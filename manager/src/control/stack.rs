@@ -197,7 +197,7 @@ impl Handler for RemoveStack {
         let decide = |state: &State| {
             let stack = state.stack_by_name(&self.0);
             if let Some(preview) = stack.filter(|stack| stack.expiry.is_some()) {
-                return Ok((Vec::from_iter(preview::begin_removal(preview)), Vec::new()));
+                return Ok((Vec::from_iter(preview::begin_removal(preview, false)), Vec::new()));
             }
             let removal =
                 stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });

@@ -106,7 +106,9 @@ fn of_stack(old: Option<&Stack>, stack: &Stack, exists: bool, time: Timestamp) -
     let event = cause.into_iter().fold(event, |event, service| event.with("cause", service));
     let mut event = event.with("version", version.number.to_string());
     let release = &version.release;
+    let has_expired = stack.expiry.is_some_and(|expiry| expiry.has_expired);
     let facts = [
+        ("reason", if has_expired { "expired".to_owned() } else { String::new() }),
         ("commit", release.commit.clone()),
         ("branch", release.branch.clone()),
         ("dirty", if release.is_dirty { "true".to_owned() } else { String::new() }),

@@ -46,7 +46,7 @@ impl Reconciler for PreviewLoop {
                 self.is_removing = true;
                 pass.actions.extend(preview_removal::next_steps(state, stack));
             } else if expiry.at <= now {
-                pass.actions.extend(preview::begin_removal(stack));
+                pass.actions.extend(preview::begin_removal(stack, true));
             } else {
                 pass.wake_after(expiry.at.since(now));
             }

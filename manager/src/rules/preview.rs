@@ -81,10 +81,10 @@ fn being_removed(state: &State, name: &str) -> Failure {
 }
 
 /// The write that begins the removal of a preview, and ends its deployment. `None`: there is nothing to begin.
-pub(crate) fn begin_removal(stack: &Stack) -> Option<StoreAction> {
+pub(crate) fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
     let expiry = stack.expiry.filter(|expiry| !expiry.is_removing)?;
     let mut stack = stack.clone();
-    stack.expiry = Some(Expiry { is_removing: true, ..expiry });
+    stack.expiry = Some(Expiry { is_removing: true, has_expired, ..expiry });
     if stack.current.state.is_running() {
         stack.current.state = DeploymentState::Failed;
         stack.deployment.error = Some("the preview has expired, or was removed".to_owned());
