@@ -14,7 +14,7 @@ use shoal_model::access::{Access, Role};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{NodeId, NodeState, Timestamp};
 use shoal_wire::v1::status::{self as wire, Count, Scope, Status};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -224,8 +224,8 @@ fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Stat
         leader: leader.map(|id| state.node_name(id)),
         stale: leader.is_none(),
         conditions,
-        nodes: count(state.nodes().map(|it| !it.is_down())),
-        managers: count(managers.map(|it| !it.is_down())),
+        nodes: count(state.nodes().map(|node| node.status.state == NodeState::Ready)),
+        managers: count(managers.map(|node| node.status.state == NodeState::Ready)),
         services: count(services.iter().map(|service| service.ready >= service.desired)),
         replicas: services.iter().fold(Count::default(), |sum, it| Count {
             ready: sum.ready + it.ready,
