@@ -62,12 +62,16 @@ fn root_every_json_answer_fits_the_openapi_document() {
             unchecked.remove(route);
         }
         // A restore answers with the same type as `survivor`. The stories of backups read their list, and restore them.
-        // The story of platforms combines images. Logins and links need a user at the access port, as the stories of `team` have.
+        // The story of platforms combines images. Providers, logins and links need an issuer or a user at the access port,
+        // as the stories of `team` have.
         unchecked.retain(|route| !route.starts_with("post /login/"));
         let untried = [
+            "delete /providers/{name}",
             "get /backups",
             "post /browser-links",
             "post /images/combine",
+            "post /providers",
+            "post /providers/{name}/users",
             "post /restores",
             "post /swarm/backups/restore",
             "post /swarm/restore",
@@ -155,8 +159,6 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
 fn calls_of_a_team<'a>() -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
     let grants = r#"{"Grants":[{"Role":"viewer","Stacks":["shop"]}],"ExpiresSeconds":600}"#;
     let grant = r#"{"Role":"deployer","Stacks":["site"],"Hosts":["site.test"]}"#;
-    let job = r#"{"Name":"job","Claims":{"repository_id":"1","repository_owner_id":"2"},
-        "Grants":[{"Role":"viewer","Stacks":["shop"]}]}"#;
     let allowance = r#"{"Stacks":"shop","Allow":[{"Kind":"image","Name":"busybox"}]}"#;
     vec![
         ("post /access/open", "", "", "{}"),
@@ -168,14 +170,13 @@ fn calls_of_a_team<'a>() -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
         ("get /users/{name}", "anna", "", ""),
         ("post /access-tokens/{name}", "ci", "", grants),
         ("get /access-tokens", "", "", ""),
-        ("post /providers", "", "", r#"{"Name":"github","Type":"github"}"#),
-        ("post /providers/{name}/users", "github", "", job),
         ("get /providers", "", "", ""),
         ("get /login/providers", "", "", ""),
         ("get /users", "", "", ""),
         ("get /whoami", "", "", ""),
         ("post /allowances", "", "", allowance),
         ("get /allowances", "", "", ""),
+        ("get /previews", "", "", ""),
         ("post /audit/receivers", "", "", r#"{"URL":"http://127.0.0.1:9/audit"}"#),
         ("get /audit/status", "", "", ""),
         ("get /audit", "", "", ""),

@@ -256,14 +256,15 @@ impl ControlApi {
     }
 }
 
-/// Whether the request only asks for refusals and warnings. During an upgrade the leader may not know it, and the user
-/// must not lose them. So until the cluster has the request's level, this manager answers from its own copy of the store.
+/// Whether the request only asks for refusals and warnings, or for the previews in a list of stacks. During an upgrade the
+/// leader may not know it, and the user's command must work as ever. So until the cluster has the request's level, this manager answers from its own copy of the store.
 const fn is_guard(request: &ControlRequest) -> bool {
     matches!(
         request,
         ControlRequest::ReviewChange(_)
             | ControlRequest::ReviewService(_)
             | ControlRequest::ListHeldVolumes(_)
+            | ControlRequest::ListPreviews(_)
             | ControlRequest::PlanReplacement(_)
     )
 }

@@ -13,10 +13,10 @@ use crate::rules::{Effect, Failure, access, preview, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, PromoteStack, RemoveStack,
-    RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListPreviews, PromoteStack,
+    RemoveStack, RollBackStack, StageStack,
 };
-use shoal_model::control::{Deployed, ServiceProgress, StackView};
+use shoal_model::control::{Deployed, PreviewView, ServiceProgress, StackView};
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
 use shoal_model::rpc::ErrorCode;
@@ -57,6 +57,16 @@ impl Handler for GetStack {
             canary: canary::view(stack),
             expiry: stack.expiry,
         })
+    }
+}
+
+impl Handler for ListPreviews {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<PreviewView>, Failure> {
+        let stacks = call.state.stacks();
+        let previews = stacks.filter_map(|stack| {
+            stack.expiry.map(|expiry| PreviewView { name: stack.name.clone(), expiry })
+        });
+        Ok(previews.collect())
     }
 }
 

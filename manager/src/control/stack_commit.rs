@@ -224,7 +224,10 @@ pub(crate) fn trial(
     check_shape(steps, &stack.current)?;
     let at_start = copy.state.clone();
     let StackVersion { number, restores, .. } = stack.current;
-    let mut outcome = Deployed { number, restores, ..Deployed::default() };
+    let [expires_at, earlier_expires_at] =
+        [Some(&stack), at_start.stack_by_name(steps.name)].map(|stack| Some(stack?.expiry?.at));
+    let mut outcome =
+        Deployed { number, restores, expires_at, earlier_expires_at, ..Deployed::default() };
     each(steps, |item| match &item.content {
         Content::Network(network) => try_network(copy, steps, network, item, &mut outcome),
         Content::Secret(secret) => try_secret(copy, steps, secret, &mut outcome),

@@ -160,6 +160,19 @@ pub struct Deployed {
     /// The paths that nodes must have. Only the nodes can tell whether they do.
     #[serde(default, with = "Added::<9, 304>")]
     pub binds: Vec<NeededBind>,
+    /// When a preview is removed after this deployment.
+    #[serde(default, with = "Added::<9, 822>")]
+    pub expires_at: Option<Timestamp>,
+    /// When it would be removed without it.
+    #[serde(default, with = "Added::<9, 823>")]
+    pub earlier_expires_at: Option<Timestamp>,
+}
+
+/// A stack that expires.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviewView {
+    pub name: String,
+    pub expiry: crate::stack::Expiry,
 }
 
 /// The source of a bind mount, without which a service's tasks can't start.

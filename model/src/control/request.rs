@@ -2,7 +2,7 @@
 
 use super::builds::{BuildPlan, WantedBuild};
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, ServiceProgress, StackView};
+use super::progress::{Deployed, PreviewView, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::response::Response;
 use super::review::{PlannedChange, Review};
@@ -633,6 +633,8 @@ requests! {
     } -> crate::access::oidc::ProviderLogin;
     /// Succeeds if the caller may build images for the stack of this name. Nothing is written.
     MayBuild(String) -> ();
+    /// The stacks that expire.
+    ListPreviews -> Vec<PreviewView>;
 }
 
 impl ControlRequest {

@@ -2,7 +2,7 @@
 
 use super::builds::BuildPlan;
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, ServiceProgress, StackView};
+use super::progress::{Deployed, PreviewView, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
@@ -99,6 +99,8 @@ pub enum ControlResponse {
     /// Part of a list of providers of OpenID Connect.
     Providers(Vec<crate::access::oidc::Provider>),
     ProviderLogin(crate::access::oidc::ProviderLogin),
+    /// Part of a list of previews.
+    Previews(Vec<PreviewView>),
 }
 
 /// A value that answers a request.
@@ -223,6 +225,7 @@ response!(Plans(Vec<ServicePlan>));
 response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
+response!(Previews(Vec<PreviewView>));
 response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));

@@ -136,6 +136,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::NetworkCheck(_)
             | Is::ListSecrets(_)
             | Is::FindSecret(_)
+            | Is::ListPreviews(_)
             | Is::GetStack(_)
             | Is::GetStackVersion(_)
             | Is::ListCertificates(_)

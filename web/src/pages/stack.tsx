@@ -31,10 +31,38 @@ const byStack = () => groupBy(cluster.use().service.values(), (it) => stackOf(it
 const worst = (services: Service[]) =>
   services.map(serviceState).sort((a, b) => urgency(a) - urgency(b))[0] ?? state("idle", "empty");
 
+const Expiry = ({ of }: { of: V1["Preview"] }) => (
+  <span class="muted">
+    {" · preview, "}
+    {of.Removing ? (
+      "being removed"
+    ) : (
+      <>
+        expires <When time={of.ExpiresAt} />
+      </>
+    )}
+  </span>
+);
+
+function PreviewNote({ status }: { status: V1["StackStatus"] }) {
+  if (!status.ExpiresAt) return null;
+  if (status.Removing) return <Note tone="warn">This preview and its data are being removed.</Note>;
+  return (
+    <Note tone="idle">
+      This stack is a preview. It is removed with its data <When time={status.ExpiresAt} />, unless
+      it is deployed again.
+    </Note>
+  );
+}
+
 export function Stacks() {
-  const stacks = [...byStack()].filter(([name]) => name);
+  const loaded = useLoad("previews", () => v1("get", "/previews"), { everyMs: 5000 });
+  const previews = new Map(loaded.data?.map((it) => [it.Name, it]));
+  // A preview without services may still have volumes.
+  const empty = [...previews.keys()].map((name): [string, Service[]] => [name, []]);
+  const stacks = [...new Map([...empty, ...byStack()])].filter(([name]) => name);
   const changed = (services: Service[]) =>
-    Math.max(...services.map((it) => Date.parse(it.UpdatedAt))) / 1000;
+    Math.max(0, ...services.map((it) => Date.parse(it.UpdatedAt))) / 1000;
   const create = canWrite() && (
     <a class="button primary" href={href("new-stack")}>
       New stack
@@ -57,7 +85,12 @@ export function Stacks() {
             {
               title: "Name",
               value: ([name]) => name,
-              cell: ([name]) => <Link to="stacks" name={name} />,
+              cell: ([name]) => (
+                <>
+                  <Link to="stacks" name={name} />
+                  {previews.has(name) && <Expiry of={previews.get(name)!} />}
+                </>
+              ),
             },
             {
               title: "State",
@@ -98,6 +131,7 @@ export function StackPage({ name }: { name: string }) {
   );
   const overview = (
     <>
+      {status.data && <PreviewNote status={status.data} />}
       <Conditions about={(it) => it.Stack === name} />
       {status.data && current?.State !== "completed" && <Deployment status={status.data} />}
       {services.length > 0 && (

@@ -5,7 +5,7 @@ import { bytes, counted, duration, printable, sentence } from "../format";
 import { useLoad } from "../state/load";
 import { DiffLine } from "../ui/code";
 import { Loaded, Note } from "../ui/layout";
-import { Prose } from "../ui/text";
+import { Prose, When } from "../ui/text";
 
 const SERVICES_MAX = 30;
 const TASKS_MAX = 8;
@@ -75,7 +75,7 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
   );
 }
 
-type Planned = V1["Plan"] & { Changes?: V1["ObjectChange"][] };
+type Planned = V1["Plan"] & { Changes?: V1["ObjectChange"][]; ExpiresAt?: string | null };
 
 export function Plan({ plan }: { plan: Planned }) {
   const touched = plan.Services.filter((it) => it.Action !== "none" || it.Tasks.length).sort(
@@ -88,6 +88,11 @@ export function Plan({ plan }: { plan: Planned }) {
           <Prose text={text} />
         </Note>
       ))}
+      {plan.ExpiresAt && (
+        <p>
+          The preview is then removed with its data <When time={plan.ExpiresAt} />.
+        </p>
+      )}
       {plan.Changes?.map((it) => (
         <p>
           {it.Kind} <code>{it.Name}</code>: {it.Action.replace("_", " ")}

@@ -41,6 +41,11 @@ pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
     "/stacks/{name}",
     "Lists the kept versions of a stack, and tells how far the newest has come.",
 );
+pub const PREVIEWS: Endpoint<Vec<Preview>> = Endpoint::new(
+    Method::Get,
+    "/previews",
+    "Lists the stacks that expire, also those that have no services any more.",
+);
 pub const WATCH_STACK: Endpoint<Lines<StackUpdate>> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/watch",
@@ -230,6 +235,21 @@ objects! {
         services: Vec<ServicePlan>,
         /// The names of the services that the version leaves as they are.
         unchanged: Vec<String>,
+    }
+    omitempty {
+        /// When a preview is removed after this deployment, in RFC 3339.
+        expires_at: Option<String>,
+        /// When it would be removed without this deployment.
+        earlier_expires_at: Option<String>,
+    }
+
+    /// A stack that is removed with its data when its time is up.
+    pub struct Preview {
+        name: String,
+        /// In RFC 3339.
+        expires_at: String,
+        /// Its removal has begun.
+        removing: bool,
     }
 
     /// A write to a network, secret or config.

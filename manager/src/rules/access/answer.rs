@@ -48,6 +48,10 @@ pub(super) fn frame(
             all.retain(|allowance| allowance.concerns(&deployer));
             Frame::Allowances(all)
         }
+        Frame::Previews(mut all) => {
+            all.retain(|preview| sight.sees(Some(&preview.name)));
+            Frame::Previews(all)
+        }
         Frame::Explanation(mut explanation) => {
             censor.explanation(&mut explanation);
             Frame::Explanation(if is_deployer() { explanation } else { explanation.redacted() })
@@ -110,6 +114,7 @@ pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
         Frame::Plans(all) => all.is_empty(),
         Frame::Certificates(all) => all.is_empty(),
         Frame::Allowances(all) => all.is_empty(),
+        Frame::Previews(all) => all.is_empty(),
         _ => false,
     }
 }

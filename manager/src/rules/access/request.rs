@@ -34,6 +34,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::ListSecrets(_)
         | Is::FindSecret(_)
         | Is::ListRoutes(_)
+        | Is::ListPreviews(_)
         | Is::ListCertificates(_) => sight.require_anywhere(Role::Viewer),
         Is::ListAllowances(_) => sight.require_anywhere(Role::Deployer),
 

@@ -4,7 +4,7 @@ use super::binds;
 use super::rollouts::write_plan;
 use super::services::{checked_registry_auth, complete, local_warnings, network_names};
 use crate::body::{Dialect, Place, Typed};
-use crate::caller::Permission::{ReadSensitive, Write};
+use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, stack_out};
 use crate::edge::table::Route;
@@ -18,8 +18,8 @@ use axum::response::IntoResponse;
 use http::StatusCode;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, PromoteStack, RemoveStack,
-    RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListPreviews, PromoteStack,
+    RemoveStack, RollBackStack, StageStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
@@ -36,6 +36,7 @@ use std::collections::BTreeSet;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
+        v1(&wire::PREVIEWS, Read.viewer(), previews),
         // These two have the error texts of tasks, which may quote variables and commands.
         v1(&PROGRESS, ReadSensitive.viewer(), progress),
         v1(&wire::STATUS, ReadSensitive.viewer(), status),
@@ -48,6 +49,15 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::ABORT, Write.deployer(), abort),
         v1(&wire::FORGET, Write.deployer(), forget),
     ]
+}
+
+async fn previews(api: Api, _: V1) -> ApiResult<Vec<wire::Preview>> {
+    let all = ask(&api, ListPreviews).await?.into_iter().map(|preview| wire::Preview {
+        name: preview.name,
+        expires_at: preview.expiry.at.rfc3339(),
+        removing: preview.expiry.is_removing,
+    });
+    Ok(all.collect())
 }
 
 async fn progress(api: Api, call: V1) -> ApiResult<Progress> {
@@ -187,6 +197,8 @@ fn answer(
         changes: deployed.changes.into_iter().map(stack_out::change).collect(),
         services,
         unchanged: deployed.unchanged,
+        expires_at: deployed.expires_at.map(|at| at.rfc3339()),
+        earlier_expires_at: deployed.earlier_expires_at.map(|at| at.rfc3339()),
     }
 }
 

@@ -15,6 +15,7 @@ mod image_names;
 mod images;
 mod objects;
 mod outcome;
+mod previews;
 mod readiness;
 mod release;
 mod remove;
@@ -38,6 +39,7 @@ use serde_json::json;
 use shoal_compose::LABEL_STACK;
 use shoal_wire::docker::service::Service;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<()> {
     match command {
@@ -98,13 +100,22 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
 async fn ls(client: &Client, format: Option<&str>) -> Result<()> {
     let call = filtered(client.get(&["services"]), &[format!("label={LABEL_STACK}")])?;
     let services: Vec<Service> = call.json().await?;
-    let mut counts = BTreeMap::<_, usize>::new();
+    let previews = previews::list(client).await?;
+    let now = SystemTime::now().into();
+    // The number of services, and the expiry of a preview.
+    let mut stacks = BTreeMap::<_, (usize, String)>::new();
     for name in services.iter().filter_map(|service| service.spec.labels.get(LABEL_STACK)) {
-        *counts.entry((human::natural_order(name), name)).or_default() += 1;
+        stacks.entry((human::natural_order(name), name)).or_default().0 += 1;
     }
-    let rows = counts
-        .iter()
-        .map(|((_, name), count)| json!({ "Name": name, "Services": count.to_string() }));
-    let columns = [("NAME", "Name"), ("SERVICES", "Services")];
+    for preview in &previews {
+        let name = &preview.name;
+        stacks.entry((human::natural_order(name), name)).or_default().1 =
+            previews::expiry(preview, now);
+    }
+    let rows = stacks.iter().map(|((_, name), (count, expiry))| {
+        json!({ "Name": name, "Services": count.to_string(), "Expires": expiry })
+    });
+    let mut columns = vec![("NAME", "Name"), ("SERVICES", "Services")];
+    columns.extend((!previews.is_empty()).then_some(("EXPIRES", "Expires")));
     print(&list::render(&list::rows(rows), &columns, &[], &ListStyle { format, quiet: None })?)
 }

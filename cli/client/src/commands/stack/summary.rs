@@ -1,14 +1,11 @@
 //! The last lines of a deployment that has completed: which version runs now, and at which addresses.
 
-use super::{objects, release, watch};
+use super::{objects, previews, release, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::explain::harmless;
 use crate::commands::print;
 use crate::error::Result;
-use crate::local_time;
-use crate::render::human;
-use shoal_model::Timestamp;
 use shoal_model::error::escaped;
 use shoal_model::quote::with_quote;
 use shoal_wire::docker::route::RouteTls;
@@ -63,10 +60,8 @@ pub(super) async fn show(
         format!("{name} is scaled to 0: `shoal svc scale {name}=1` starts it")
     });
     let addresses = routes.map(|routes| addresses(&routes, &services)).unwrap_or_default();
-    let expiry = status.expires_at.as_deref().and_then(human::parse).map(|at| {
-        let at = local_time::absolute(Timestamp::from_seconds(at.seconds()));
-        format!("This preview and its data will be removed at {at}")
-    });
+    let expiry = status.expires_at.as_deref().and_then(previews::date);
+    let expiry = expiry.map(|at| format!("This preview and its data will be removed at {at}"));
     let lines =
         stopped.chain(addresses).chain(expiry).map(|line| format!("  {}\n", escaped(&line)));
     print(&format!("{heading}\n{}", lines.collect::<String>()))?;

@@ -2,8 +2,8 @@
 
 use super::board::Board;
 use super::objects::{self, warn};
-use super::outcome;
 use super::updates::Updates;
+use super::{outcome, previews};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::converge;
@@ -50,6 +50,7 @@ pub(super) async fn report(
     deployed.warnings.iter().for_each(warn);
     print(&deployed.changes.iter().map(|change| describe(change, flags.plan)).collect::<String>())?;
     if flags.plan {
+        print(&previews::plan(stack, &deployed).unwrap_or_default())?;
         return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
     }
     let detach = objects::detaches(flags.detach);

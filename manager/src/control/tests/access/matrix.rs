@@ -122,6 +122,7 @@ fn reads(stack: Stack) -> Vec<ControlRequest> {
         ask::ListSecrets { id: Some(SecretId::from_bits(bits + 1)), config_data: true }.into(),
         ask::ListRoutes { host: None }.into(),
         ask::ListCertificates.into(),
+        ask::ListPreviews.into(),
         ask::GetStack(stack.name.to_owned()).into(),
     ];
     // By name, by id, by a beginning that is unique, and by one that the ids of both stacks have.
