@@ -1,13 +1,20 @@
 //! Previews: what goes with them, and what stays.
 
 use super::stacks::{LONG, PRUNE, deploy, service, shop};
+use super::volume_steps::{find, volume_step};
 use super::world::{Host, World};
+use crate::conditions::Memory;
+use crate::loops::conditions::ConditionLoop;
 use crate::rules::preview;
-use shoal_model::StackId;
+use crate::rules::volumes::changes::after_recovery;
+use crate::runner::Reconciler as _;
+use shoal_model::condition::ConditionKind;
 use shoal_model::mount::MountOptions;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::stack::{Content, DeployOptions, Item};
+use shoal_model::volume::found::FoundData;
+use shoal_model::{StackId, level};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -75,6 +82,102 @@ fn a_preview_mounts_no_volume_that_it_has_not_made() {
     for taken in ["shop_pr_data", "shop_pr_{{.Service.Labels.x}}"] {
         assert!(check(taken).unwrap_err().contains("was there before"), "{taken}");
     }
+}
+
+#[test]
+fn only_the_data_that_a_preview_has_made_and_still_uses_goes_with_it() {
+    // The operation, the records of volumes that stay, and the epochs whose data stays.
+    let cases: [(&str, usize, &[u64]); 3] =
+        [("move", 0, &[]), ("reset", 0, &[1]), ("restore", 1, &[1, 2])];
+    for (operation, records, epochs) in cases {
+        let mut world = previewed();
+        world.add_node("b", &[]);
+        world.volume_agents.backups.push(0);
+        assert!(volume_step(&mut world, &["secret"], operation));
+        assert!(volume_step(&mut world, &[operation, "shop_data"], operation));
+        world.wait(LONG);
+        assert_eq!(find(&world, "shop_data").epoch, 2, "{operation}");
+        world.skip(HOUR);
+        world.wait(LONG);
+        assert_eq!(counts(&world), [0, 0, 1, records], "{operation}");
+        assert_eq!(world.volume_agents.epochs(), epochs, "{operation}");
+    }
+}
+
+#[test]
+fn data_of_an_epoch_that_the_recovered_state_does_not_know_outlives_the_preview() {
+    let mut world = previewed();
+    world.remove_service("shop_db");
+    world.wait(LONG);
+    let stamp = Some((find(&world, "shop_data").id, 2));
+    let found = FoundData { name: "shop_data".to_owned(), stamp, is_aside: false };
+    world.change_node("a", |node| node.data.strays = vec![found]);
+    recover(&mut world);
+    world.wait(LONG);
+    world.skip(HOUR * 24);
+    world.wait(LONG);
+    assert_eq!(counts(&world), [0, 0, 0, 1]);
+    assert_eq!(find(&world, "shop_data").epoch, 2);
+}
+
+#[test]
+fn a_recovery_gives_a_preview_its_whole_time_and_at_least_a_day() {
+    for (hours, hours_anew) in [(1_u32, 24), (72, 72)] {
+        let mut world = World::new();
+        world.add_node("a", &[]);
+        let expires_after_ms = Some(u64::from(hours) * 3_600_000);
+        let options = DeployOptions { expires_after_ms, ..PRUNE };
+        deploy(&mut world, vec![with_volume("shop_db", "shop_data")], options);
+        world.wait(LONG);
+        world.skip(HOUR * hours - HOUR / 2);
+        recover(&mut world);
+        world.skip(HOUR * hours_anew - HOUR / 2);
+        world.wait(LONG);
+        assert_eq!(counts(&world), [1, 1, 0, 1]);
+        world.skip(HOUR);
+        world.wait(LONG);
+        assert_eq!(counts(&world), [0; 4]);
+    }
+}
+
+#[test]
+fn a_recovery_stops_the_removal_of_a_preview_and_of_its_data() {
+    let mut world = previewed();
+    world.remove_service("shop_db");
+    world.wait(LONG);
+    world.volume_agents.slow.insert(world.node("a"));
+    world.skip(HOUR);
+    assert!(find(&world, "shop_data").status.is_discarded);
+    recover(&mut world);
+    world.volume_agents.slow.clear();
+    world.wait(LONG);
+    assert!(!find(&world, "shop_data").is_closed());
+    assert_eq!((counts(&world), world.volume_agents.epochs()), ([1, 0, 0, 1], vec![1]));
+    world.skip(HOUR * 24);
+    world.wait(LONG);
+    assert_eq!((counts(&world), world.volume_agents.epochs()), ([0; 4], vec![]));
+}
+
+#[test]
+fn only_a_stack_that_can_have_backups_is_told_that_it_has_none() {
+    for (options, is_told) in [(PRUNE, true), (FOR_AN_HOUR, false)] {
+        let mut world = World::new();
+        world.conditions.insert(ConditionLoop::new(Memory::default)).reset(&world.state);
+        world.add_node("a", &[]);
+        deploy(&mut world, vec![with_volume("shop_db", "shop_data")], options);
+        world.wait(Duration::from_secs(60));
+        let mut kinds = world.state.conditions().map(|condition| condition.kind);
+        assert_eq!(kinds.any(|kind| kind == ConditionKind::NotBackedUp), is_told);
+    }
+}
+
+/// Makes the changes of stacks and volumes with which a recovered state begins.
+fn recover(world: &mut World) {
+    let (state, now) = (&world.state, world.wall());
+    let volumes = state.volumes().filter_map(|volume| after_recovery(volume, level::V0_2, now));
+    let stacks = state.stacks().filter_map(|stack| preview::after_recovery(stack, now));
+    let actions = volumes.chain(stacks).collect();
+    world.apply(actions);
 }
 
 fn previewed() -> World {

@@ -105,8 +105,9 @@ impl World {
             disk.copy.iter().chain(&disk.parent).map(|(at, _)| snapshot_id(*at)).collect();
         let mut former = Vec::new();
         for data in volume.status.former.iter().filter(|former| former.node_id == node_id) {
-            if volume.status.is_discarded {
-                disk = Disk::default();
+            if volume.status.is_discarded && data.fate == Fate::Discard {
+                disk.live.take_if(|(epoch, _)| *epoch == data.epoch);
+                disk.aside.remove(&data.epoch);
             } else if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
                 assert!(
                     self.volume_agents.written_in[&volume.id] > data.epoch,
@@ -225,6 +226,14 @@ fn snapshot_id(at: Timestamp) -> u128 {
 }
 
 impl VolumeAgents {
+    /// The epochs of all data on all hosts, in use or set aside.
+    pub(super) fn epochs(&self) -> Vec<u64> {
+        let of_disk = |disk: &Disk| {
+            Vec::from_iter(disk.aside.iter().copied().chain(disk.live.map(|(epoch, _)| epoch)))
+        };
+        self.disks.values().flat_map(of_disk).collect()
+    }
+
     fn write(&mut self, volume: &Volume, must_exist: bool) {
         let disk = self.disks.entry((volume.node_id, volume.id)).or_default();
         assert!(disk.live.is_some() || !must_exist, "a task has got an empty volume");

@@ -38,6 +38,18 @@ is '<nil>' volume pr-1_data '{{printf "%v" .Policy.Backup}}'
 refused 'makes no backups' shoal volume backup pr-1_data --to "$PWD/other" --secret pr-1_password
 has 'will be removed at' deploy pr-1
 
+# Whoever looks sees that it is a preview, also after Docker's client has removed its services.
+has EXPIRES shoal stack ls
+expiries() { shoal stack ls --format '{{.Name}}:{{.Services}}:{{.Expires}}'; }
+has 'shop:1:' expiries
+lacks 'shop:1:in' expiries
+has 'pr-1:1:in ' expiries
+has ', instead of ' deploy --plan --expires 20s pr-1
+lacks preview deploy --plan shop
+docker service rm pr-1_db
+has 'pr-1:0:in ' expiries
+deploy pr-1
+
 # It takes no volume of the shop, by its file or by Docker's client.
 printf 'volumes:\n  data: {name: shop_data}\n' >named.yaml
 refused 'only volumes that it makes itself' deploy -c named.yaml --expires 1h pr-2
@@ -58,9 +70,39 @@ deploy --expires 1h pr-5
 for name in pr-3 pr-4 pr-5; do deploy --detach --expires 1s $name; done
 for name in pr-3 pr-4 pr-5; do soon is_gone $name; done
 is 'pr-3_data pr-4_data shop_data' on_disk
+removals() { shoal events --since 10m --until 0s -f type=stack -f event=remove --format '{{.Actor.Attributes.name}}:{{index .Actor.Attributes "reason"}}'; }
+soon has pr-5:expired removals
+has pr-1: removals
+lacks pr-1:expired removals
 is 1/1 replicas shop_db
 is 1 lines shoal svc exec shop_db cat /data/rows
 
 # What has outlived one preview is not for the next one of that name to take.
 docker service rm report
 refused 'was there before the preview' deploy --expires 1h pr-3
+
+# Data that its node has found under the name stays, whatever is done to the volume afterwards.
+on worker1 docker volume create pr-6_data
+deploy --expires 1h pr-6
+shoal volume reset --force pr-6_data
+shoal stack rm pr-6
+is 2 volume pr-6_data '{{.Epoch}}'
+
+# A backup has `staging` as a preview whose time runs out. Since then, a real stack has taken the name.
+deploy --expires 1h staging
+deploy --detach --expires 5s staging
+shoal swarm backup --key-file key state
+soon is_gone staging
+deploy staging
+shoal svc exec staging_db sh -c 'echo real >/data/real; sync'
+lost=$(shoal info -f '{{.Swarm.NodeID}}')
+host kill manager1
+rm -rf "$HOSTS/manager1/data" "$HOSTS/manager1/run"
+host reboot manager1
+has 'Previews: staging' shoal swarm restore --dry-run --key-file key state
+has 'Previews: staging' shoal swarm restore --key-file key state
+soon shoal node rm "$lost"
+soon has 'staging:1:in 2' expiries
+soon shoal volume adopt staging_data --node worker1
+shoal stack rm staging
+is real on worker1 docker run --rm --network none -v staging_data:/data busybox cat /data/real
