@@ -157,8 +157,8 @@ pub enum LoginRefusal {
     Expired,
     /// The manager may have missed the removal of the credential.
     #[error(
-        "this manager is out of touch with the leader, and can't check logins: try another one, or \
-         use the socket on a manager"
+        "this manager is out of touch with the leader, and can't check logins: if no manager can, the \
+         cluster has lost its quorum, and an admin can see why with `shoal status` on a manager"
     )]
     OutOfTouch,
 }

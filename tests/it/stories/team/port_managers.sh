@@ -85,6 +85,7 @@ streams "$follower" "$follower"
 host unplug "$follower"
 ended 15
 has 'out of touch' get "$follower" /_ping
+has 'lost its quorum' get "$follower" /_ping
 host plug "$follower"
 soon is OK get "$follower" /_ping
 
