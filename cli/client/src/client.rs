@@ -19,6 +19,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use shoal_model::access::StackPattern;
 use shoal_model::error::{chain, printable};
 use shoal_model::level;
 use shoal_model::reach::Purpose;
@@ -235,6 +236,12 @@ impl Client {
         }
     }
 
+    /// Opens one more tunnel to the task or the builder of this client, and closes it.
+    pub(crate) async fn try_tunnel(&self) -> Result<()> {
+        let Some(far_end) = &self.far_end else { return Ok(()) };
+        self.tunnel_to(far_end).await.map(drop)
+    }
+
     /// Opens a tunnel to a port of a task.
     pub(crate) async fn tunnel(&self, task: &str, port: u16) -> Result<TokioIo<Upgraded>> {
         let manager = Self { far_end: None, ..self.clone() };
@@ -250,28 +257,31 @@ impl Client {
         Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level::V0_2)))
     }
 
-    /// The user's highest role in any stack. A command asks for it rather than trying what may be refused, because each
-    /// refusal is a warning in the audit log.
-    pub(crate) async fn highest_role(&self) -> Result<Option<Role>> {
+    /// The user's highest role in `stack`, or without one in any. A command asks for it rather than trying what may be
+    /// refused, because each refusal is a warning in the audit log.
+    pub(crate) async fn role_in(&self, stack: Option<&str>) -> Result<Option<Role>> {
         // Whoever reaches a daemon's own socket is root.
         if !self.dialer.is_tcp() {
             return Ok(Some(Role::Admin));
         }
-        match self.of_cluster().v1(&WHOAMI, &[]).send().await {
+        let mut grants = match self.of_cluster().v1(&WHOAMI, &[]).send().await {
             // A daemon of 0.1.0 has no users.
-            Err(error) if error.is_not_found() => Ok(Some(Role::Admin)),
-            Err(error) => Err(error),
-            Ok(me) if me.admin => Ok(Some(Role::Admin)),
-            Ok(me) if me.grants.iter().any(|grant| grant.role == Role::Deployer) => {
-                Ok(Some(Role::Deployer))
-            }
-            Ok(me) => Ok(me.grants.first().map(|grant| grant.role)),
+            Err(error) if error.is_not_found() => return Ok(Some(Role::Admin)),
+            Ok(me) if me.admin => return Ok(Some(Role::Admin)),
+            answer => answer?.grants,
+        };
+        if let Some(stack) = stack {
+            let covers =
+                |text: &String| text.parse::<StackPattern>().is_ok_and(|own| own.matches(stack));
+            grants.retain(|grant| grant.stacks.iter().any(covers));
         }
+        let is_granted = |role: &Role| grants.iter().any(|grant| grant.role == *role);
+        Ok([Role::Deployer, Role::Viewer].into_iter().find(is_granted))
     }
 
     /// Whether the user is an admin, who alone sees what belongs to one machine.
     pub(crate) async fn is_admin(&self) -> Result<bool> {
-        Ok(self.highest_role().await? == Some(Role::Admin))
+        Ok(self.role_in(None).await? == Some(Role::Admin))
     }
 
     /// Whether the daemon has answered any request of this client.

@@ -18,7 +18,7 @@ pub(crate) async fn any(client: &Client, args: InspectArgs, kind: Option<&str>) 
         let known = KINDS.join(", ");
         return Err(CliError::Refused(format!("unknown type '{kind}': expected one of {known}")));
     }
-    let role = if kind.is_none() { client.highest_role().await? } else { None };
+    let role = if kind.is_none() { client.role_in(None).await? } else { None };
     let is_tried =
         |tried: &&str| kind.map_or_else(|| is_open_to(role, tried), |kind| kind == *tried);
     let kinds: Vec<_> = KINDS.into_iter().filter(is_tried).collect();

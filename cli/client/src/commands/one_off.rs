@@ -32,13 +32,9 @@ async fn run_task(client: &Client, args: &OneOffArgs) -> Result<()> {
     let id = client.v1(&CREATE_ONE_OFF, &[&args.service]).body(&spec).send().await?.id;
     let outcome = match until_interrupted(container(client, &id, &args.service)).await {
         Ok(container) => {
-            start_attached(
-                &client.of_task(&id, Purpose::Attach),
-                &container,
-                spec.open_stdin,
-                spec.tty,
-            )
-            .await
+            let inside = client.of_task(&id, Purpose::Attach);
+            let attached = start_attached(&inside, &container, spec.open_stdin, spec.tty).await;
+            super::reach::with_reason_of_cut(&inside, attached).await
         }
         Err(error) => Err(error),
     };

@@ -5,6 +5,7 @@ use crate::args::service::PortForwardArgs;
 use crate::client::Client;
 use crate::commands::{copy, print, run};
 use crate::error::{CliError, Result};
+use crate::wait::{retry_for, within};
 use futures_util::future::join_all;
 use shoal_model::reach::Purpose;
 use shoal_wire::v1::service::CHOOSE_TASK;
@@ -14,17 +15,37 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// Wait after a failure to accept a connection, for example without descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
+/// How long a command that has lost its task asks for the reason, and how long it waits for that in all.
+const REASON_RETRY_MAX: Duration = Duration::from_secs(2);
+const REASON_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
     let (inside, container) = enter(client, &args.container, Purpose::Exec).await?;
-    run::exec(&inside, ExecArgs { container, ..args }).await
+    with_reason_of_cut(&inside, run::exec(&inside, ExecArgs { container, ..args }).await).await
 }
 
 pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
     let is_out = copy::in_container(&args.source).is_some();
     let purpose = if is_out { Purpose::CopyOut } else { Purpose::CopyIn };
     let (inside, container) = enter(client, copy::remote(&args)?.0, purpose).await?;
-    copy::cp_with(&inside, &container, &args).await
+    with_reason_of_cut(&inside, copy::cp_with(&inside, &container, &args).await).await
+}
+
+/// The access port cuts a connection without a word when its login or its role ends, or can't be checked any more. So
+/// this asks again after a lost connection, and returns the refusal in place of the error. `inside` is a task's client.
+pub(super) async fn with_reason_of_cut<T>(inside: &Client, outcome: Result<T>) -> Result<T> {
+    if !matches!(outcome, Err(CliError::Protocol(_))) || !inside.dialer.is_access_port() {
+        return outcome;
+    }
+    let again = retry_for(inside, REASON_RETRY_MAX, async || inside.try_tunnel().await);
+    let why = match within(REASON_WAIT_MAX, again).await {
+        Err(refusal) if refusal.is_not_found() => {
+            "the task is gone, or you no longer have a role in its stack".to_owned()
+        }
+        Err(CliError::Daemon { message, .. }) => message,
+        _ => return outcome,
+    };
+    Err(CliError::Refused(format!("the connection to the task has ended: {why}")))
 }
 
 /// Chooses the task once. Returns a client of its node, and its container.

@@ -68,10 +68,19 @@ soon shoal user revoke anna --stack shop
 ended 5
 is OK get "$follower" /_ping
 
+# The client says why its terminal has ended. Right after an election the reason could also be the lost quorum.
+shoal user grant anna --role deployer --stack shop
+soon get "$follower" /services/shop_web -f
+streams "$follower" worker1
+shoal user revoke anna --stack shop
+ended 5
+has 'needs the role' cat terminal.out
+
 log_in bert
 streams "$follower" worker1
 shoal token rm bert
 ended 5
+has 'this login is not known' cat terminal.out
 has 'not known' get "$follower" /_ping
 
 # No stream of the port is carried over a restart, because nobody would end it then.

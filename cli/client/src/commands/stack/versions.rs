@@ -12,6 +12,7 @@ use crate::wait::retry;
 use serde::Serialize;
 use shoal_model::Timestamp;
 use shoal_model::error::escaped;
+use shoal_wire::v1::identity::Role;
 use shoal_wire::v1::stack::{
     BUILD_LOG, CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
     StackStatus, StackVersion, Stage,
@@ -44,9 +45,11 @@ pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) 
     let status = watch::status(client, stack).await?;
     let mut rows = Vec::new();
     let mut before: Option<StackContent> = None;
+    let sees_files = client.role_in(Some(stack)).await? != Some(Role::Viewer);
     for version in &status.versions {
         // A deployment may push the oldest version out meanwhile.
-        let content = content(client, stack, version.version).await.ok();
+        let content =
+            if sees_files { content(client, stack, version.version).await.ok() } else { None };
         let changes =
             before.as_ref().zip(content.as_ref()).map(|(old, new)| changes(stack, old, new));
         let mut row = row(&status, version, changes);
