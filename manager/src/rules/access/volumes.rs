@@ -7,6 +7,7 @@ use crate::rules::Failure;
 use crate::rules::preview::{may_name, outsiders};
 use shoal_model::access::Role;
 use shoal_model::control::request::{ReplaceVolumeData, RestoreVolumes};
+use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::restore::{Goal, NamedVolume};
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{Repository, Source, VolumePolicy, sharing};
@@ -76,7 +77,16 @@ pub(super) fn restore(sight: Sight<'_>, request: &RestoreVolumes) -> Result<(), 
         Goal::All => return Err(needs_admin("it restores the volumes of all stacks")),
     };
     let source = record_of(sight, source)?;
-    let stack = sight.open(sight.state.stack_for_volume(&source))?;
+    let stack = sight.state.stack_for_volume(&source);
+    if sight.state.volume(source.id).is_none() && (stack.is_none() || !sight.sees(stack)) {
+        let message = format!(
+            "permission denied: none of your stacks has a volume `{}`, and only an admin reads the backups of one \
+             that is gone: deploy its stack first",
+            source.name
+        );
+        return Err(Failure::new(ErrorCode::PermissionDenied, message));
+    }
+    let stack = sight.open(stack)?;
     refuse_declaration(request.holder_is_off)?;
     check_repository(sight, &source, stack, &request.repository)?;
     let target = record_of(sight, target)?;

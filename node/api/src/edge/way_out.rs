@@ -8,8 +8,8 @@ use crate::caller::Audience;
 use crate::error::ApiError;
 use crate::state::Api;
 use axum::extract::{FromRequestParts as _, RawPathParams};
-use http::StatusCode;
 use http::request::Parts;
+use http::{Method, StatusCode};
 use shoal_model::access::{Access, Role, StackPattern};
 use shoal_wire::v1::PREFIX;
 
@@ -25,7 +25,7 @@ pub(super) async fn refusal(
     let missing = access.require_anywhere(role).err().filter(|_| !api.caller.is_stranger())?;
     let message = match role {
         Role::Admin => {
-            let commands = other_commands(access, head.uri.path())?;
+            let commands = other_commands(access, &head.method, head.uri.path())?;
             format!(
                 "permission denied: use {commands} instead. For what belongs to one machine, {}",
                 missing.reason()
@@ -40,7 +40,7 @@ pub(super) async fn refusal(
 }
 
 /// The commands that do for the caller's stacks what a route of the engine does for one machine.
-fn other_commands(access: &Access, path: &str) -> Option<String> {
+fn other_commands(access: &Access, method: &Method, path: &str) -> Option<String> {
     use Role::{Deployer, Viewer};
     let segments: Vec<_> = path.split('/').skip(1).collect();
     let commands: &[(Role, &str)] = match segments[..] {
@@ -58,6 +58,9 @@ fn other_commands(access: &Access, path: &str) -> Option<String> {
         }
         ["containers", ..] => &[(Viewer, "stack ps")],
         ["volumes"] => &[(Viewer, "volume ls")],
+        ["volumes", _] if method == Method::GET => &[(Viewer, "volume inspect")],
+        ["volumes", _] if method == Method::DELETE => &[(Deployer, "volume rm --cluster")],
+        ["volumes", "create"] => &[(Deployer, "stack deploy")],
         _ => &[],
     };
     let usable = commands.iter().filter(|(role, _)| access.highest_role() >= Some(*role));
@@ -94,7 +97,7 @@ mod tests {
     fn only_commands_that_the_caller_may_use_are_offered() {
         let offer = |role, path| {
             let grant = Grant::new(role, vec!["shop".parse().unwrap()]);
-            other_commands(&Access::new("anna", [grant]), path).unwrap_or_default()
+            other_commands(&Access::new("anna", [grant]), &Method::GET, path).unwrap_or_default()
         };
         assert!(offer(Role::Deployer, "/containers/web/json").contains("`shoal svc exec`"));
         assert_eq!(

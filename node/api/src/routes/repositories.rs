@@ -80,7 +80,11 @@ async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
     if api.caller.is_admin() {
         return Ok(());
     }
-    let Some(name) = &key.volume else { return api.caller.require_admin() };
+    let name = key.volume.as_ref().ok_or_else(|| {
+        let message = "permission denied: name one of your volumes, as in `shoal volume backups VOLUME`: only an \
+                       admin lists a whole repository";
+        ApiError::new(http::StatusCode::FORBIDDEN, message)
+    })?;
     let deploys = |stack: Option<&str>| api.caller.require_role(Role::Deployer, stack);
     if let Some(volume) = cluster::volumes(api).await?.iter().find(|volume| volume.name == *name) {
         return deploys(volume.stack());

@@ -39,6 +39,13 @@ lacks bank dan volume backups shop_data
 theirs=$(shoal volume backups -q bank_data | tail -1)
 refused 'has no snapshot' dan volume restore shop_data --snapshot "$theirs" --force
 refused 'permission denied' dan volume restore bank_data --as shop_loot --from "$PWD/backups" --secret restic
+for name in shop_new bank_data; do
+    refused 'deploy its stack first' dan volume restore $name --from "$PWD/backups" --secret restic
+    refused 'deploy its stack first' dan volume fetch $name row --from "$PWD/backups" --secret restic
+done
+refused 'name one of your volumes' dan volume backups --from "$PWD/backups" --secret restic
+refused 'shoal volume rm --cluster' dan volume rm shop_copy
+refused 'shoal volume ls' as dan docker volume ls
 refused "role \`admin\`" dan volume restore shop_data --as bank_copy --node-is-off
 refused "role \`admin\`" dan volume adopt shop_etc --from /etc --node manager1
 is shop_db row
