@@ -1,6 +1,6 @@
 //! The changes of what stacks are allowed, and the warnings about them.
 
-use super::{Failure, validate};
+use super::{Failure, allowance_users, validate};
 use crate::store::State;
 use shoal_model::Meta;
 use shoal_model::access::StackPattern;
@@ -29,6 +29,7 @@ pub(crate) fn change(
     stacks.as_str().parse::<StackPattern>().map_err(Failure::invalid)?;
     let stored = state.allowance_for(stacks);
     let mut allowed = stored.map(|stored| stored.allowed.clone()).unwrap_or_default();
+    let mut warnings = Vec::new();
     for entry in disallow {
         let entry = checked(entry)?;
         if !take(&mut allowed, &entry) && !is_repeated {
@@ -36,8 +37,8 @@ pub(crate) fn change(
                 "`{entry}` is not among what `{stacks}` is allowed: see `shoal stack allowances`"
             )));
         }
+        warnings.extend(allowance_users::warnings(state, stacks, &entry));
     }
-    let mut warnings = Vec::new();
     for entry in allow {
         let entry = checked(entry)?;
         take(&mut allowed, &entry);

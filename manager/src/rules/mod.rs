@@ -7,7 +7,7 @@
 //! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
 //! * [`access`] says what a caller who is no admin may do and see.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
-//! * `allowance` changes what stacks are allowed beyond the list for deployers.
+//! * `allowance` changes what stacks are allowed beyond the list for deployers, and `allowance_users` says who loses by that.
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
 //! * `defaults` decides when a service takes on the defaults of a route, and at which ports its tasks must listen.
 //! * `deployment` has the steps of a stack's deployment, and their order.
@@ -32,6 +32,7 @@
 pub mod access;
 pub mod allocator;
 pub(crate) mod allowance;
+mod allowance_users;
 pub(crate) mod canary;
 pub(crate) mod crashes;
 pub(crate) mod defaults;
