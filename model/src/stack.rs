@@ -130,6 +130,9 @@ pub struct Deployment {
     /// Somebody who is no admin has made it. Each of its steps is then held to what a deployer of the stack may do.
     #[serde(default, with = "Setting::<9, 635>")]
     pub is_confined: bool,
+    /// If it is confined, the allowed patterns that its images matched. No registry has confirmed that those are public.
+    #[serde(default, with = "Added::<9, 802>")]
+    pub image_allowances: Vec<String>,
 }
 
 /// The return of a deployment's services to the versions that they had before it.

@@ -6,6 +6,8 @@ use super::notes::{self, Field, News};
 use super::sources::Sources;
 use crate::context::Context;
 use crate::registries::Registries;
+use crate::rules::access::Later;
+use crate::rules::images::{self, ImageRefusal, Proof};
 use crate::rules::{Failure, service};
 use crate::store::State;
 use shoal_model::automation::Note;
@@ -55,7 +57,14 @@ pub(super) async fn run(
             tokio::time::sleep(period.min(BUSY_PAUSE_MAX)).await;
             continue;
         };
-        let found = tokio::time::timeout(LOOKUP_MAX, look(&*sources.registries, &service)).await;
+        let looking = async {
+            let found = look(&*sources.registries, &service).await?;
+            if let Found::Image(image, _) = &found {
+                confirm(&context, &*sources.registries, &service, image).await?;
+            }
+            Ok::<_, FollowError>(found)
+        };
+        let found = tokio::time::timeout(LOOKUP_MAX, looking).await;
         drop(turn);
         let outcome = match found.unwrap_or(Err(FollowError::Silent)) {
             Ok(Found::Nothing(news)) => notes::tell(&context, id, NOTE, news).await,
@@ -111,6 +120,13 @@ enum FollowError {
     NotFromHub { tag: String, service: String },
     #[error("`{tag}` names {digest}, which is for none of the service's platforms")]
     NoPlatform { tag: String, digest: String },
+    #[error(transparent)]
+    Refused(#[from] ImageRefusal),
+    #[error(
+        "stack `{stack}` may run a new image of `{repository}` only if it could pull that ({why}): an admin can run `shoal \
+         stack allow {stack} --image {repository}`"
+    )]
+    NotPublic { stack: String, repository: String, why: String },
 }
 
 /// Asks the registry whether the service's tag names a new image.
@@ -148,6 +164,28 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, F
     Ok(Found::Image(format!("{tag}@{digest}"), platforms))
 }
 
+/// Checks that a deployer could give its service this image now.
+async fn confirm(
+    context: &Context,
+    registries: &dyn Registries,
+    service: &Service,
+    image: &str,
+) -> Result<(), FollowError> {
+    let (stack, proof) = {
+        let state = context.store.view();
+        let Some(stack) = Later::new(&state).confined_stack(service) else { return Ok(()) };
+        (stack, images::proof(&state, stack, image)?)
+    };
+    // The registry has just named the digest, so that is in its repository.
+    let Some(Proof::Pullable(name)) = proof else { return Ok(()) };
+    let auth = service.spec.registry_auth.as_ref().map(|auth| auth.0.as_str());
+    registries.confirm_public(&name, auth).await.map_err(|why| FollowError::NotPublic {
+        stack: stack.to_owned(),
+        repository: name.familiar_name(),
+        why: why.message,
+    })
+}
+
 /// Those of the service's platforms that the image has. None is added, because the user may have chosen them.
 fn narrowed(own: &[Platform], mut offered: Vec<Platform>) -> Option<Vec<Platform>> {
     // An index lists its attestations under this platform.
@@ -177,6 +215,7 @@ async fn update(
         let same =
             at_rest(state, seen.id).filter(|it| it.history.replaced == seen.history.replaced);
         let Some(stored) = same else { return Ok((Vec::new(), ())) };
+        Later::new(state).new_image(&stored)?;
         let now = context.clock.now();
         let mut spec = stored.spec.clone();
         (spec.task.container.image, spec.task.placement.platforms) =

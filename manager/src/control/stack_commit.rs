@@ -6,7 +6,7 @@ use crate::rules::deployment::order::{is_restart_due, live, note_restarts, race_
 use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
 use crate::rules::deployment::{binds, canary, reversal};
 use crate::rules::volumes::writers;
-use crate::rules::{Failure, labels, preview, service};
+use crate::rules::{Failure, images, labels, preview, service};
 use crate::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::DeployStack;
@@ -153,6 +153,12 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
     let mut deployment = Deployment {
         options: request.options,
         is_confined: steps.is_confined,
+        image_allowances: if steps.is_confined {
+            let specs: Vec<_> = steps.services().into_iter().map(|service| &service.spec).collect();
+            images::allowances_used(state, steps.name, &specs)
+        } else {
+            Vec::new()
+        },
         started_at: steps.now,
         members: members.collect(),
         obsolete: if request.options.prune { left_out(state, steps) } else { Vec::new() },

@@ -4,6 +4,7 @@
 //! leader goes on where the last one stopped, and a newer deployment makes the steps of the older one stale.
 
 use crate::consensus::ProposeError;
+use crate::rules::access::Later;
 use crate::rules::deployment::canary;
 use crate::rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
 use crate::rules::deployment::reversal::{self, has_rolled_itself_back};
@@ -236,15 +237,20 @@ impl Entry {
         if deployment.canary_stage == CanaryStage::Promoting && deployment.reversal.is_none() {
             return self.promote(state);
         }
+        // A route that moves between two services of this entry is still the stack's in `state`.
+        let later = Later::new(state);
+        if let Err(refusal) = later.deployment(&self.stack) {
+            reversal::stop(&mut self.stack, &refusal.error.message, self.now);
+        }
         self.observe(order, pass);
         reversal::note_completed_job(state, &mut self.stack.deployment, order);
         if let Some(cause) = reversal::cause(state, &self.stack, order) {
             reversal::begin(&mut self.stack, Some(cause), self.now);
         }
         if self.stack.deployment.reversal.is_some() {
-            return self.go_back(state, order);
+            return self.go_back(state, order, &later);
         }
-        self.release_all(steps, order)?;
+        self.release_all(steps, order, &later)?;
         canary::note_readiness(&mut self.stack, order);
         self.finish(state)
     }
@@ -259,7 +265,12 @@ impl Entry {
     }
 
     /// Takes the members back in the opposite order of their release, and ends the deployment once none is on its way.
-    fn go_back(&mut self, state: &State, order: &Order<'_>) -> Result<(), NotTaken> {
+    fn go_back(
+        &mut self,
+        state: &State,
+        order: &Order<'_>,
+        later: &Later<'_>,
+    ) -> Result<(), NotTaken> {
         reversal::skip_waiting(&mut self.stack, order);
         for index in (0..self.stack.deployment.members.len()).rev() {
             let deployment = &self.stack.deployment;
@@ -268,7 +279,7 @@ impl Entry {
                 continue;
             };
             if fate == Fate::Returns {
-                let actions = reversal::way_back(&self.state, deployment, member, self.now);
+                let actions = reversal::way_back(&self.state, deployment, member, later, self.now);
                 match actions.map_err(NotTaken::from).and_then(|actions| self.take(actions)) {
                     Ok(()) => {}
                     Err(NotTaken::Refused(why)) => {
@@ -340,7 +351,12 @@ impl Entry {
     }
 
     /// Releases the members whose turn has come.
-    fn release_all(&mut self, steps: &Steps<'_>, order: &Order<'_>) -> Result<(), NotTaken> {
+    fn release_all(
+        &mut self,
+        steps: &Steps<'_>,
+        order: &Order<'_>,
+        later: &Later<'_>,
+    ) -> Result<(), NotTaken> {
         for (index, service) in order.services.iter().enumerate() {
             let member = self.stack.deployment.members.get(index);
             if member.is_none_or(|member| {
@@ -358,7 +374,7 @@ impl Entry {
                 }
                 None if obstacles.iter().any(|(_, never)| !never) => continue,
                 None if steps.spares(service) => Stage::Converged,
-                None => match self.release(steps, order, index) {
+                None => match self.release(steps, order, later, index) {
                     Ok(()) => Stage::Released,
                     Err(NotTaken::Refused(why)) => Stage::Skipped(clipped(why)),
                     Err(NotTaken::Later) => return Err(NotTaken::Later),
@@ -374,13 +390,19 @@ impl Entry {
     }
 
     /// Releases one member. If that is refused, the obsolete services that were in its way stay.
-    fn release(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
+    fn release(
+        &mut self,
+        steps: &Steps<'_>,
+        order: &Order<'_>,
+        later: &Later<'_>,
+        at: usize,
+    ) -> Result<(), NotTaken> {
         let Deployment { obsolete, pruned, .. } = &self.stack.deployment;
         let state = self.state.clone();
         let obsolete = obsolete.clone();
         let actions = self.actions.len();
         let pruned = pruned.len();
-        let outcome = self.replace(steps, order, at);
+        let outcome = self.replace(steps, order, later, at);
         if matches!(outcome, Err(NotTaken::Refused(_))) {
             (self.state, self.stack.deployment.obsolete) = (state, obsolete);
             self.actions.truncate(actions);
@@ -390,13 +412,21 @@ impl Entry {
     }
 
     /// Prunes what is in the way of a member, and gives the member its new spec.
-    fn replace(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
+    fn replace(
+        &mut self,
+        steps: &Steps<'_>,
+        order: &Order<'_>,
+        later: &Later<'_>,
+        at: usize,
+    ) -> Result<(), NotTaken> {
         let Some(service) = order.services.get(at) else { return Ok(()) };
         self.prune_services(Some(&service.spec))?;
         let name = &service.spec.name;
         let before = self.state.clone();
         let restart = is_restart_due(&self.stack, &before, name);
-        self.take(canary::release(&before, steps, &self.stack, service, restart)?)?;
+        let actions = canary::release(&before, steps, &self.stack, service, restart)?;
+        service::written_specs(&actions).try_for_each(|spec| later.release(&self.stack, spec))?;
+        self.take(actions)?;
         if let Some(member) = self.stack.deployment.members.get_mut(at) {
             reversal::note_change(member, &before, &self.state);
         }

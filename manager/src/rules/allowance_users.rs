@@ -33,12 +33,18 @@ pub(super) fn warnings(state: &State, stacks: &StackPattern, entry: &Allowed) ->
     let held_back = deployed.flat_map(|stack| waiting_specs(state, stack));
     let waiting = held_back.filter(|spec| has_it(spec)).map(|spec| spec.name.as_str()).collect();
     let groups = [
-        (having, "is still used by", "nothing is stopped, so update or remove what must not have it"),
+        (
+            having,
+            "is still used by",
+            "nothing is stopped, so update or remove what must not have it",
+        ),
         (returning, "is in an earlier version of", "an admin's rollback would bring it back"),
         (waiting, "is in a waiting deployment of", "only an admin's deployment goes on with it"),
     ];
     let named = groups.into_iter().filter(|(names, ..)| !names.is_empty());
-    named.map(|(names, how, advice)| format!("`{entry}` {how} {}: {advice}", list(&names))).collect()
+    named
+        .map(|(names, how, advice)| format!("`{entry}` {how} {}: {advice}", list(&names)))
+        .collect()
 }
 
 fn list(names: &BTreeSet<&str>) -> String {
@@ -58,10 +64,13 @@ fn before_deployment<'a>(state: &State, service: &'a Service) -> Option<&'a Serv
 }
 
 fn waiting_specs<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a ServiceSpec> {
-    let services = state.parts_of(stack.current.deployment_id).filter_map(|part| part.item.service());
+    let services =
+        state.parts_of(stack.current.deployment_id).filter_map(|part| part.item.service());
     let members = services.zip(&stack.deployment.members);
     members
-        .filter(move |(_, member)| stack.current.state.is_running() && member.stage == Stage::Waiting)
+        .filter(move |(_, member)| {
+            stack.current.state.is_running() && member.stage == Stage::Waiting
+        })
         .map(|(service, _)| &service.spec)
 }
 

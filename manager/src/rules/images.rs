@@ -40,6 +40,11 @@ pub(crate) enum ImageRefusal {
          remove the service and create it again"
     )]
     KeptCredentials(String),
+    #[error(
+        "image `{repository}` is no longer allowed: unless it is public, an admin can run `shoal stack allow {stack} \
+         --image {repository}`"
+    )]
+    Withdrawn { repository: String, stack: String },
 }
 
 /// Checks that a service of `stack` may name `image`. The caller must also get the [`proof`] of a new spec.
@@ -53,10 +58,7 @@ pub(crate) fn proof(
     stack: &str,
     image: &str,
 ) -> Result<Option<Proof>, ImageRefusal> {
-    let allowed = state.allowed_to(stack).filter_map(|allowed| {
-        if let Allowed::Image(pattern) = allowed { Some(pattern.as_str()) } else { None }
-    });
-    match judge(stack, image, allowed) {
+    match judge(stack, image, allowed_patterns(state, stack)) {
         Ok(None) => Ok(None),
         _ if is_in_use(state, stack, image) => Ok(None),
         verdict => verdict,
@@ -82,6 +84,38 @@ fn judge<'a>(
         (None, false) if is_allowed => Ok(None),
         (None, false) => Err(ImageRefusal::Unpinned { repository: name.familiar_name(), stack }),
     }
+}
+
+/// The patterns that the stack is allowed, and that match an image of `specs`.
+pub(crate) fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]) -> Vec<String> {
+    let images = specs.iter().flat_map(|spec| spec.task.container.images());
+    let names: BTreeSet<_> = images.filter_map(|image| parse_unambiguous(image)).collect();
+    let is_used = |pattern: &&str| names.iter().any(|name| stack_images::matches(pattern, name));
+    allowed_patterns(state, stack).filter(is_used).map(str::to_owned).collect()
+}
+
+/// Checks that no image of `spec` was admitted by one of the patterns `used`, and would need a public registry by now.
+pub(crate) fn check_still_allowed(
+    state: &State,
+    stack: &str,
+    spec: &ServiceSpec,
+    used: &[String],
+) -> Result<(), ImageRefusal> {
+    for image in spec.task.container.images() {
+        if let Some(Proof::Pullable(name)) = proof(state, stack, image)?
+            && used.iter().any(|pattern| stack_images::matches(pattern, &name))
+        {
+            let (repository, stack) = (name.familiar_name(), stack.to_owned());
+            return Err(ImageRefusal::Withdrawn { repository, stack });
+        }
+    }
+    Ok(())
+}
+
+fn allowed_patterns<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a str> {
+    state.allowed_to(stack).filter_map(|allowed| {
+        if let Allowed::Image(pattern) = allowed { Some(pattern.as_str()) } else { None }
+    })
 }
 
 /// Whether a service of the stack runs exactly this, or can roll back to it.
@@ -137,6 +171,7 @@ mod tests {
             Err(ImageRefusal::OtherStack { .. }) => "other stack",
             Err(ImageRefusal::Unpinned { .. }) => "unpinned",
             Err(ImageRefusal::KeptCredentials(_)) => "credentials",
+            Err(ImageRefusal::Withdrawn { .. }) => "withdrawn",
         }
     }
 

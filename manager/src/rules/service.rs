@@ -19,6 +19,15 @@ pub(crate) fn written(service: Service) -> StoreAction {
     StoreAction::Update(Object::Service(Box::new(service)))
 }
 
+/// The specs of the services that these actions write.
+pub(crate) fn written_specs(actions: &[StoreAction]) -> impl Iterator<Item = &ServiceSpec> {
+    actions.iter().filter_map(|action| match action {
+        StoreAction::Create(Object::Service(service))
+        | StoreAction::Update(Object::Service(service)) => Some(&service.spec),
+        _ => None,
+    })
+}
+
 /// Marks the service as being removed.
 pub(crate) fn removal(stored: &Service) -> StoreAction {
     written(Service { pending_delete: true, ..stored.clone() })

@@ -8,10 +8,13 @@
 //! 3. `writes` checks that the entry touches only objects of the caller's stacks.
 //! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and warnings.
 //!
+//! `later` checks the specs that the leader itself makes current for a deployer, at the time when it does.
+//!
 //! An object that the caller may not see does not exist for it: `Sight` reports it like an unknown one.
 
 mod answer;
 mod gate;
+mod later;
 mod objects;
 mod request;
 mod sight;
@@ -24,7 +27,8 @@ mod writes;
 
 pub(crate) use answer::event;
 pub use gate::Gate;
-pub(crate) use objects::{recheck, refuse_shared_secret};
+pub(crate) use later::Later;
+pub(crate) use objects::refuse_shared_secret;
 pub(crate) use sight::Sight;
 pub(crate) use stacks::no_versions;
 pub use texts::censor;

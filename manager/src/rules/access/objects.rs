@@ -158,14 +158,6 @@ fn change_service(
     sight.check(stack, |check| wanted.into_iter().for_each(|spec| check.service(spec)))
 }
 
-/// Holds a spec to what any deployer of the stack may set, whatever host names and ports its grant has. The leader
-/// does so when it carries out a deployer's request later, because the objects that the spec names may have changed.
-pub(crate) fn recheck(state: &State, stack: &str, spec: &ServiceSpec) -> Result<(), Failure> {
-    let mut check = Check::without_claims(state, stack);
-    check.service(spec);
-    check.finish()
-}
-
 pub(super) fn open_service(sight: Sight<'_>, id: ServiceId) -> Result<(), Failure> {
     sight.open(sight.service(id)?.stack()).map(drop)
 }

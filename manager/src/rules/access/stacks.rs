@@ -1,6 +1,5 @@
 //! What a deployer may do with the versions of a stack.
 
-use super::objects::recheck;
 use super::sight::{Sight, id_taken, name_taken, needs_admin};
 use crate::rules::Failure;
 use shoal_model::access::Role;
@@ -68,7 +67,7 @@ pub(super) fn review(sight: Sight<'_>, items: &[Item]) -> Result<(), Failure> {
         sight.require(Role::Deployer, stack)?;
         let Some(stack) = stack else { continue };
         if state.service_by_name(&spec.name).is_some_and(|stored| !sight.deploys(stored.stack())) {
-            recheck(state, stack, spec)?;
+            sight.check(stack, |check| check.service(spec))?;
             return Err(name_taken("service", &spec.name));
         }
         let is_foreign = |name: &&str| {

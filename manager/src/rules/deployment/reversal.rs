@@ -5,6 +5,7 @@
 
 use super::order::{Order, is_deferred, live};
 use super::steps::{Decision, is_one_off};
+use crate::rules::access::Later;
 use crate::rules::crashes::Crashes;
 use crate::rules::{Failure, progress, rollback, service};
 use crate::store::State;
@@ -145,6 +146,20 @@ pub(crate) fn begin(stack: &mut Stack, cause: Option<String>, now: Timestamp) {
     stack.current.state = DeploymentState::Releasing;
 }
 
+/// Releases nothing more, for the reason `why`. A canary is aborted if its promotion would now deploy only a part.
+pub(crate) fn stop(stack: &mut Stack, why: &str, now: Timestamp) {
+    let mut is_partial = false;
+    for member in
+        stack.deployment.members.iter_mut().filter(|member| member.stage == Stage::Waiting)
+    {
+        member.stage = Stage::Skipped(why.to_owned());
+        is_partial = true;
+    }
+    if is_partial && stack.undecided_canary().is_some() {
+        begin(stack, None, now);
+    }
+}
+
 /// The members that are still waiting stay as they are.
 pub(crate) fn skip_waiting(stack: &mut Stack, order: &Order<'_>) {
     let cause = stack.deployment.reversal.as_ref().and_then(|reversal| reversal.cause.clone());
@@ -195,6 +210,7 @@ pub(crate) fn way_back(
     state: &State,
     deployment: &Deployment,
     member: &Member,
+    later: &Later<'_>,
     now: Timestamp,
 ) -> Decision {
     let Some((service, change)) = service_of(state, member).zip(member.change) else {
@@ -229,14 +245,17 @@ pub(crate) fn way_back(
             }
             None => (Rollout::Unfinished, "the deployment of its stack was aborted".to_owned()),
         };
-    service::take_back(
-        state,
-        service,
-        rollback::target(state, service, old, number),
-        rollout,
-        message,
-        now,
-    )
+    let target = rollback::target(state, service, old, number);
+    let actions = service::take_back(state, service, target, rollout, message, now)?;
+    let checked =
+        service::written_specs(&actions).try_for_each(|spec| later.rollback(service, spec, number));
+    checked.map_err(|refusal| {
+        Failure::precondition(format!(
+            "{}; deploy a corrected version, or an admin can run `shoal svc rollback {}`",
+            refusal.error.message, member.name
+        ))
+    })?;
+    Ok(actions)
 }
 
 fn failure(member: &Member) -> &str {

@@ -188,7 +188,6 @@ impl<'a> Steps<'a> {
         self.check_owner(name, &stored.spec.labels, stored.stack())?;
         let spec = self.linked(state, &wanted.spec);
         let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
-        self.confine(state, &spec)?;
         service::try_out(state, stored, spec, percent, self.now)
     }
 
@@ -210,7 +209,6 @@ impl<'a> Steps<'a> {
             preview::check_spec(state, self.name, id, &spec).map_err(named)?;
         }
         let Some(stored) = state.service_by_name(name) else {
-            self.confine(state, &spec)?;
             let id = ServiceId::from_bits(self.ids.bits());
             return service::creation(state, id, &spec, self.now).map_err(named);
         };
@@ -224,7 +222,6 @@ impl<'a> Steps<'a> {
             )));
         }
         let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
-        self.confine(state, &spec)?;
         // Even the same spec resumes a paused update, and clears the record of a failed one.
         let update = stored.update_status.as_ref().map(|status| status.state);
         let is_well = matches!(update, None | Some(UpdateState::Updating | UpdateState::Completed));
@@ -323,11 +320,6 @@ impl<'a> Steps<'a> {
                 state.secret_by_name(used.kind, &used.name).map_or(used.id, |secret| secret.id);
         }
         spec
-    }
-
-    /// A service may be released long after the commit, when the names in its spec lead to other objects.
-    fn confine(&self, state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
-        if self.is_confined { access::recheck(state, self.name, spec) } else { Ok(()) }
     }
 
     /// See [`may_take`].

@@ -8,6 +8,7 @@ use super::places::end;
 use super::updater::{fail_by_requests, with_status};
 use super::{global, replicated};
 use crate::rules::Pass;
+use crate::rules::access::Later;
 use crate::rules::judge::Verdict;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{Canary, UpdateStatus};
@@ -64,6 +65,16 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
             Some(actions)
         }
         Verdict::Proven(score) => {
+            if let Err(refusal) = Later::new(inputs.state).promotion(service) {
+                let message = format!(
+                    "the canary is not promoted: {}; use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`",
+                    refusal.error.message,
+                    name = service.spec.name
+                );
+                let is_news = status.message != message;
+                let held = UpdateStatus { message, ..status.clone() };
+                return is_news.then(|| vec![with_status(service, held)]);
+            }
             let message = format!("the canary was promoted: {score}");
             let promoted = UpdateStatus {
                 message,

@@ -12,6 +12,7 @@ use super::new_task::TaskFactory;
 use super::places::{end, is_current, is_live, probation_left};
 use super::progress::{Progress, Stage, Step};
 use super::restart::{Verdict, judge};
+use crate::rules::access::Later;
 use crate::rules::allocator::{self, AllocationError};
 use crate::rules::volumes::protection::for_rollback;
 use crate::rules::{Pass, rollback, validate};
@@ -339,12 +340,29 @@ fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreActio
         let why = format!("{why}, and can't roll back: {}", invalid.problem);
         return vec![paused(service, status, &why)];
     }
+    if let Some(refusal) =
+        fallback.as_ref().filter(|_| rolls_back).and_then(|spec| denial(inputs, spec))
+    {
+        return vec![paused(service, status, &format!("{why}, and can't roll back: {refusal}"))];
+    }
     match &fallback {
         Some(previous) if rolls_back => rolled_back(inputs, previous, why).unwrap_or_else(|err| {
             vec![paused(service, status, &format!("{why}, and can't roll back: {err}"))]
         }),
         Some(_) | None => vec![paused(service, status, why)],
     }
+}
+
+/// Why the service must not return to `previous` any more, and the way out.
+fn denial(inputs: &Inputs<'_>, previous: &ServiceSpec) -> Option<String> {
+    let service = inputs.service;
+    let number = service.history.last_completed().map_or(0, |version| version.number);
+    let spec = for_rollback(inputs.state, previous);
+    let refusal = Later::new(inputs.state).rollback(service, &spec, number).err()?;
+    Some(format!(
+        "{}; deploy a corrected version, or an admin can run `shoal svc rollout abort {}`",
+        refusal.error.message, spec.name
+    ))
 }
 
 fn paused(service: &Service, status: &UpdateStatus, why: &str) -> StoreAction {

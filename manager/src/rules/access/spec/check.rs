@@ -8,7 +8,7 @@ use shoal_model::access::{Access, MissingGrant, Role};
 use shoal_model::error::printable;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::rpc::ErrorCode;
-use shoal_model::{Labels, NetworkId, Service, is_named_after};
+use shoal_model::{Labels, NetworkId, Service, ServiceSpec, is_named_after};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -25,10 +25,8 @@ const RESERVED_LABELS: [&str; 2] = ["com.docker.", "shoal."];
 /// Why specs are checked.
 #[derive(Clone, Copy)]
 pub(super) enum Occasion<'a> {
-    /// A deployer asks for them.
+    /// A deployer asks for them, or the leader does in its place.
     Request(&'a Access),
-    /// A deployer has asked for them earlier, and the leader writes them now. Its grants have been checked.
-    Release,
     /// They are stored. Only what a container can do with them counts, and not what they are called or have claimed.
     Stored,
 }
@@ -49,6 +47,10 @@ pub(crate) struct Check<'a> {
     pub(super) place: String,
     pub(super) subject: String,
     pub(super) refusals: Vec<String>,
+    /// Specs that the stack had until now. Their routes and ports need no grant, unless another stack has them.
+    pub(super) inherited: Vec<&'a ServiceSpec>,
+    /// Set for an automatic rollback: the refusals of the spec that it leaves, which are no reason to stay with that.
+    pub(super) tolerated: Option<Vec<String>>,
     pub(super) neighbours: Neighbours<'a>,
     /// Whether other stacks of the caller are locked, as far as that has mattered.
     pub(super) locks: RefCell<BTreeMap<String, bool>>,
@@ -58,11 +60,6 @@ impl<'a> Check<'a> {
     /// For a request of a caller that is a deployer of `stack`.
     pub(crate) fn new(state: &'a State, access: &'a Access, stack: &'a str) -> Self {
         Self::on(Occasion::Request(access), state, stack)
-    }
-
-    /// For specs that a deployer has asked for earlier. Host names, ports and aliases are not checked again.
-    pub(crate) fn without_claims(state: &'a State, stack: &'a str) -> Self {
-        Self::on(Occasion::Release, state, stack)
     }
 
     pub(super) fn on(occasion: Occasion<'a>, state: &'a State, stack: &'a str) -> Self {
@@ -77,6 +74,8 @@ impl<'a> Check<'a> {
             place: String::new(),
             subject: String::new(),
             refusals: Vec::new(),
+            inherited: Vec::new(),
+            tolerated: None,
             neighbours: Neighbours::new(state, stack),
             locks: RefCell::default(),
         }
@@ -85,6 +84,11 @@ impl<'a> Check<'a> {
     /// Says that the request creates the stack as a preview.
     pub(crate) const fn creates_preview(&mut self) {
         self.is_preview = true;
+    }
+
+    /// Says that the routes and ports of these specs are the stack's, although no service has them at the moment.
+    pub(crate) fn inherits(&mut self, specs: Vec<&'a ServiceSpec>) {
+        self.inherited = specs;
     }
 
     /// Ends the check.
@@ -125,7 +129,8 @@ impl<'a> Check<'a> {
         }
         let line = format!("{}{}: `{field}`: {problem}", self.place, self.subject);
         let line = printable(&line, REFUSAL_CHARS_MAX);
-        if !self.refusals.contains(&line) {
+        let is_tolerated = self.tolerated.as_ref().is_some_and(|lines| lines.contains(&line));
+        if !is_tolerated && !self.refusals.contains(&line) {
             self.refusals.push(line);
         }
     }
@@ -155,12 +160,17 @@ impl<'a> Check<'a> {
     pub(super) const fn caller(&self) -> Option<&'a Access> {
         match self.occasion {
             Occasion::Request(access) => Some(access),
-            Occasion::Release | Occasion::Stored => None,
+            Occasion::Stored => None,
         }
     }
 
     pub(super) const fn is_stored(&self) -> bool {
         matches!(self.occasion, Occasion::Stored)
+    }
+
+    /// Whether a service gets back a spec that it had. What concerns no other stack is not looked at then.
+    pub(super) const fn is_rollback(&self) -> bool {
+        self.tolerated.is_some()
     }
 
     pub(super) fn is_own(&self, stack: Option<&str>) -> bool {
@@ -199,7 +209,7 @@ impl<'a> Check<'a> {
 
     /// Checks that the labels ask for this stack.
     pub(super) fn stack_label(&mut self, labels: &Labels) {
-        if !self.is_stored() && !labels.contains_key(STACK_LABEL) {
+        if !self.is_stored() && !self.is_rollback() && !labels.contains_key(STACK_LABEL) {
             let stack = self.stack;
             self.refuse("Labels", format_args!("add the label `{STACK_LABEL}={stack}`"));
         }
@@ -213,7 +223,7 @@ impl<'a> Check<'a> {
         has: Option<&Labels>,
         harmless: &[&str],
     ) {
-        if self.is_stored() {
+        if self.is_stored() || self.is_rollback() {
             return;
         }
         let stack = self.stack;

@@ -28,7 +28,7 @@ impl Check<'_> {
                 self.port(access, port);
             } else if let Some(place) = chosen.iter().position(|had| *had == port) {
                 chosen.swap_remove(place);
-            } else {
+            } else if !self.is_rollback() {
                 let target = port.target;
                 let problem = format_args!(
                     "port {target} has no published number: choose one that you are granted"
@@ -56,7 +56,12 @@ impl Check<'_> {
         if publishers.iter().any(|own| self.is_own(own.stack()) && own.ports.iter().any(is_same)) {
             return;
         }
-        let granted = access.require_port(self.stack, *protocol, *published);
+        let is_inherited = self.inherited.iter().flat_map(|spec| &spec.endpoint.ports).any(is_same);
+        let granted = if is_inherited {
+            Ok(())
+        } else {
+            access.require_port(self.stack, *protocol, *published)
+        };
         if ROUTE_PORTS.contains(published) {
             let what =
                 format_args!("publish port {published}, which serves all routes: use a route");

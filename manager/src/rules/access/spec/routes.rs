@@ -83,7 +83,9 @@ impl Check<'_> {
         if self.state.own_route(key).is_some_and(|held| self.is_own(held.service.stack())) {
             return;
         }
-        let granted = access.require_host(self.stack, host);
+        let mut inherited = self.inherited.iter().flat_map(|spec| &spec.routes);
+        let is_inherited = inherited.any(|route| route.key == *key);
+        let granted = if is_inherited { Ok(()) } else { access.require_host(self.stack, host) };
         // A longer path takes requests from a shorter one, and all paths of a host share its cookies.
         let is_granted = granted.is_ok();
         let is_used = is_granted

@@ -13,7 +13,16 @@ use shoal_model::{ServiceMode, ServiceSpec, TaskSpec};
 /// The label in which a stack notes the image as its file names it.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
-impl Check<'_> {
+impl<'a> Check<'a> {
+    /// Checks what a service gains if the leader takes it back from `present` to `earlier`.
+    pub(crate) fn rollback(&mut self, present: &ServiceSpec, earlier: &'a ServiceSpec) {
+        self.inherits(vec![earlier]);
+        self.tolerated = Some(Vec::new());
+        self.service(present);
+        self.tolerated = Some(std::mem::take(&mut self.refusals));
+        self.service(earlier);
+    }
+
     /// Checks the spec that a service gets, also by a rollback.
     pub(crate) fn service(&mut self, spec: &ServiceSpec) {
         let ServiceSpec {
@@ -101,6 +110,7 @@ impl Check<'_> {
     /// A service keeps the credentials that it has, which may be an admin's.
     fn registry_auth(&mut self, spec: &ServiceSpec) {
         if !self.is_stored()
+            && !self.is_rollback()
             && let Some(own) = self.own_service(&spec.name)
             && let Err(why) = images::check_credentials(&own.spec, spec)
         {
