@@ -9,18 +9,23 @@ use crate::testing::{CountingIds, ManualClock};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use shoal_model::access::allowance::Allowed;
 use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Steering;
-use shoal_model::control::request::{SteerService, UpdateService};
+use shoal_model::control::request::{
+    ChangeAllowance, CreateNetwork, CreateService, RemoveService, SteerService, UpdateService,
+};
 use shoal_model::digest::Digest;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::network::NetworkAttachment;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::spec::{Job, Mount, MountKind, Platform};
 use shoal_model::volume::sharing;
 use shoal_model::{
-    ClusterSpec, NodeId, Service, ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus,
-    Timestamp, testing,
+    ClusterSpec, IdentityId, Labels, NetworkId, NetworkSpec, NodeId, Service, ServiceId,
+    ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, level, testing,
 };
 use shoal_transport::query::{Nodes, OwnNode, answer};
 use shoal_transport::{RpcStream, StreamError};
@@ -388,4 +393,39 @@ async fn a_registry_that_is_down_a_strangers_image_or_another_platform_changes_n
         assert_eq!(updated.spec.task.placement.platforms, [platform("x86_64")]);
         assert_note(updated.automation.following, false, "the tag has moved");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deployers_tag_is_followed_only_to_an_allowed_image_and_in_an_open_stack() {
+    let labels = Labels::from([(STACK_LABEL.to_owned(), "shop".to_owned())]);
+    let mut own = ServiceSpec { labels: labels.clone(), ..following("reg.test/web", 'a') };
+    let setup = Setup::new(own.clone()).await;
+    let world = &setup.world;
+    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_2)]).await.unwrap();
+    let network_id = NetworkId::from_bits(1);
+    let network = NetworkSpec { name: "shop_net".to_owned(), labels, ..NetworkSpec::default() };
+    world.ask(CreateNetwork { id: network_id, spec: Box::new(network) }).await.unwrap();
+    own.task.networks = vec![NetworkAttachment { network_id, aliases: Vec::new() }];
+    world.update(own.clone(), false).await.unwrap();
+    let mut service = Box::new(Service { update_status: None, ..setup.service() });
+    service.history.deployer = Some(IdentityId::from_bits(1));
+    world.consensus.propose(vec![StoreAction::Update(Object::Service(service))]).await.unwrap();
+
+    let held = setup.after(25, |it| (it.tag, it.architecture) = (Some('b'), "amd64")).await;
+    assert_note(held.automation.following, true, "stack allow shop --image reg.test/web");
+
+    let agent = ServiceId::from_bits(2);
+    let mut spec = Box::new(ServiceSpec { name: "agent".to_owned(), follow_image_s: None, ..own });
+    spec.task.container.privileged = true;
+    world.ask(CreateService { id: agent, spec }).await.unwrap();
+    let (stacks, allow) =
+        ("shop".parse().unwrap(), vec![Allowed::Image("reg.test/web".to_owned())]);
+    world.ask(ChangeAllowance { stacks, allow, disallow: Vec::new() }).await.unwrap();
+    let held = setup.after(25, |_| ()).await;
+    assert_eq!(held.spec.image_digest(), Some(digest('a')));
+
+    world.ask(RemoveService(agent)).await.unwrap();
+    let followed = setup.after(25, |_| ()).await;
+    assert_eq!(followed.spec.image_digest(), Some(digest('b')));
+    assert!(followed.history.deployer.is_some());
 }

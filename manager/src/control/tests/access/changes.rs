@@ -286,7 +286,11 @@ async fn round(world: &World, start: WatchStart) -> (BTreeSet<String>, Version) 
     }
 }
 
-fn update(world: &World, id: ServiceId, change: impl FnOnce(&mut ServiceSpec)) -> UpdateService {
+pub(super) fn update(
+    world: &World,
+    id: ServiceId,
+    change: impl FnOnce(&mut ServiceSpec),
+) -> UpdateService {
     let state = world.store.view();
     let stored = state.service(id).unwrap();
     let mut spec = Box::new(stored.spec.clone());
@@ -295,9 +299,11 @@ fn update(world: &World, id: ServiceId, change: impl FnOnce(&mut ServiceSpec)) -
 }
 
 /// Runs the leader's loop until it has nothing to do.
-async fn run_deployer(world: &World) {
+pub(super) async fn run_deployer(world: &World) {
     let now = Moment { wall: Timestamp(1), elapsed: Duration::ZERO };
-    let (mut deployer, ids) = (Deployer::default(), CountingIds::after(1 << 40));
+    // No id of an earlier run comes again.
+    let first_id = (1 + world.store.view().version().0) << 40;
+    let (mut deployer, ids) = (Deployer::default(), CountingIds::after(first_id));
     loop {
         let actions = deployer.plan(&world.store.view(), now, &ids).actions;
         if actions.is_empty() {

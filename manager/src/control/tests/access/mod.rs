@@ -1,5 +1,6 @@
 //! What viewers and deployers may do and see.
 
 mod changes;
+mod later;
 mod matrix;
 mod team;
