@@ -1,7 +1,7 @@
 // Which page each address shows. The order is that of the navigation.
 
 import type { ComponentType } from "preact";
-import { hasRole } from "./api/client";
+import { ANY_DEPLOYER, may, type Right } from "./api/client";
 import { ContainerPage, Containers } from "./pages/container";
 import { Jobs } from "./pages/jobs";
 import { AllEvents, Images, Networks, Secrets } from "./pages/lists";
@@ -26,6 +26,8 @@ export interface Section {
   one?: ComponentType<{ name: string }>;
   /** It has nothing to show until the watch has delivered the cluster. */
   watches?: boolean;
+  /** Without it, every role has the section. */
+  needs?: Right;
 }
 
 const OVERVIEW: Section = { path: "", link: ["overview", "Overview"], list: Overview };
@@ -45,7 +47,7 @@ const CLUSTER: Record<string, Section[]> = {
   "": [OVERVIEW, EVENTS],
   Workloads: watching([
     { path: "stacks", link: ["stacks", "Stacks"], list: Stacks, one: StackPage },
-    { path: "new-stack", list: NewStack },
+    { path: "new-stack", list: NewStack, needs: ANY_DEPLOYER },
     { path: "services", link: ["services", "Services"], list: Services, one: ServicePage },
     { path: "tasks", one: TaskPage },
     { path: "jobs", link: ["jobs", "Jobs"], list: Jobs },
@@ -57,9 +59,8 @@ const CLUSTER: Record<string, Section[]> = {
     NETWORKS,
     { path: "secrets", link: ["secrets", "Secrets"], list: Secrets },
   ]),
+  "This node": [CONTAINERS, IMAGES].map((section) => ({ ...section, needs: "admin" })),
 };
-
-const CLUSTER_FOR_ADMINS = { ...CLUSTER, "This node": [CONTAINERS, IMAGES] };
 
 const ENGINE: Record<string, Section[]> = {
   "": [OVERVIEW, EVENTS],
@@ -75,5 +76,8 @@ const ENGINE: Record<string, Section[]> = {
 /** The sections, under their headings. */
 export function sections(): Record<string, Section[]> {
   if (!inCluster()) return ENGINE;
-  return hasRole("admin") ? CLUSTER_FOR_ADMINS : CLUSTER;
+  const allowed = Object.entries(CLUSTER).map(
+    ([heading, all]) => [heading, all.filter(({ needs }) => !needs || may(needs))] as const,
+  );
+  return Object.fromEntries(allowed.filter(([, all]) => all.length));
 }

@@ -14,6 +14,8 @@ async function link(user: string) {
   return (await promisify(execFile)(process.env.SHOAL!, words, { env })).stdout.trim();
 }
 
+const OFFERS = "main :is(button.action, a.button, .empty .command)";
+
 const account = (ui: Dashboard) => ui.card("Account");
 const loginScreen = (ui: Dashboard) => see(ui.page, "shoal ui --link");
 
@@ -27,30 +29,15 @@ async function viewer(ui: Dashboard) {
   assert.deepEqual(await ui.page.context().cookies(), []);
 
   await ui.judge("viewer");
-  const sections = ui.page.getByRole("navigation", { name: "Sections" }).getByRole("link");
-  for (const section of await sections.all()) {
-    await section.click();
-    await showsOnlyItsOwn(ui);
-  }
-  for (const [section, name] of Object.entries({
-    Stacks: "shop",
-    Services: "shop_web",
-    Nodes: "manager1",
-  })) {
-    await ui.visit(section, name);
-    await see(ui.page.locator("h1"), name);
-    await showsOnlyItsOwn(ui);
-    for (const tab of await ui.page
-      .getByRole("navigation", { name: "Tabs" })
-      .getByRole("link")
-      .all()) {
-      await tab.click();
-      await showsOnlyItsOwn(ui);
-    }
-  }
+  assert.equal(await ui.page.locator(".load").count(), 0, "the meters of nodes would be empty");
+  const all = { Stacks: "shop", Services: "shop_web", Nodes: "manager1" };
+  assert.deepEqual([...(await tour(ui, all, /hunter2/))], []);
   await ui.visit("Services", "shop_web", "Logs");
   await see(ui.page, "started");
-  assert.equal(await ui.page.getByRole("button", { name: /^Scale/ }).count(), 0);
+  assert.equal(
+    await shoal("manager1", "audit", "--user=vera", "--outcome=refused", "--format={{.Action}}"),
+    "",
+  );
 
   const token = await ui.page.evaluate(() => localStorage.getItem("token"));
   await account(ui).getByRole("button", { name: "Log out" }).click();
@@ -63,19 +50,46 @@ async function viewer(ui: Dashboard) {
   await loginScreen(ui);
 }
 
-/** The view has loaded without a refusal, and without the other stack or an environment. */
-async function showsOnlyItsOwn({ page }: Dashboard) {
-  await eventually(0, () => page.locator(".skeleton").count());
-  assert.doesNotMatch(
-    await page.innerText("main"),
-    /bank|hunter2|has a fault|needs the role/,
-    page.url(),
-  );
+/** Opens every section, and every tab of the `objects`. Returns the changes and the commands that they offer. */
+async function tour(ui: Dashboard, objects: Record<string, string>, hidden?: RegExp) {
+  const { page } = ui;
+  const offers = new Set<string>();
+  const look = async () => {
+    // The page draws the new view within a frame.
+    await page.evaluate("new Promise((drawn) => requestAnimationFrame(() => setTimeout(drawn)))");
+    await eventually(0, () => page.locator(".skeleton").count());
+    const text = await page.innerText("main");
+    assert.doesNotMatch(text, /bank|has a fault|needs the role/, page.url());
+    if (hidden) assert.doesNotMatch(text, hidden, page.url());
+    for (const offer of await page.locator(OFFERS).allInnerTexts()) offers.add(offer.trim());
+  };
+  const follow = async (navigation: string) => {
+    const links = page.getByRole("navigation", { name: navigation }).getByRole("link");
+    await links.first().waitFor();
+    for (const to of await links.all()) {
+      await to.click();
+      await look();
+    }
+  };
+  await follow("Sections");
+  for (const [section, name] of Object.entries(objects)) {
+    await ui.visit(section, name);
+    await see(page.locator("h1"), name);
+    await follow("Tabs");
+  }
+  return offers;
 }
 
 async function deployer(ui: Dashboard) {
   await ui.page.goto(await link("dan"));
   await see(account(ui), "deployer of shop");
+  // Dan only looks at `blog`, and no node is his.
+  const elsewhere = await tour(ui, { Stacks: "blog", Services: "blog_web", Nodes: "manager1" });
+  const buttons = [...elsewhere].filter((offer) => !offer.includes("shoal svc update"));
+  assert.deepEqual(buttons, ["New stack"]);
+  await ui.visit("Services", "shop_web");
+  await ui.act("Rebalance shop_web", "svc rebalance shop_web");
+
   const plan = async () => {
     const headers = { Authorization: `Bearer ${localStorage.getItem("token")}` };
     const read = await fetch("/api/shoal/v1/stacks/shop", { headers });

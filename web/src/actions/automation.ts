@@ -1,6 +1,8 @@
 // Turns autoscaling and the following of a tag on and off.
 
+import { toChange } from "../api/client";
 import type { Service, ServiceSpec } from "../api/docker";
+import { stackOf } from "../state/objects";
 import type { Action } from "../ui/action";
 import { changeSpec } from "./change";
 
@@ -16,6 +18,7 @@ const setting = ({ ID }: Service, label: string, value: string) =>
 export const autoscale = (service: Service): Action<"range"> => ({
   verb: "Autoscale",
   object: service.Spec.Name,
+  needs: toChange(stackOf(service)),
   text: "The load chooses the number of replicas. It rises at once, and falls slowly.",
   fields: {
     range: {
@@ -30,6 +33,7 @@ export const autoscale = (service: Service): Action<"range"> => ({
 export const followImage = (service: Service): Action<"period"> => ({
   verb: "Follow tag",
   object: `of ${service.Spec.Name}`,
+  needs: toChange(stackOf(service)),
   text: "Whatever is pushed to the image's tag is deployed, in a rolling update.",
   fields: {
     period: {

@@ -13,6 +13,7 @@ const change = ({ ID }: Node, edit: (spec: NodeSpec) => void) => changeSpec(`/no
 export const drain = (node: Node): Action<"force"> => ({
   verb: "Drain",
   object: nodeName(node.ID),
+  needs: "admin",
   text: "Its tasks move to other nodes, and it gets no new ones.",
   danger: true,
   fields: {
@@ -32,6 +33,7 @@ export const drain = (node: Node): Action<"force"> => ({
 export const activate = (node: Node): Action => ({
   verb: "Activate",
   object: nodeName(node.ID),
+  needs: "admin",
   text: "It gets new tasks again.",
   command: () => ["node", "activate", nodeName(node.ID)],
   run: () => change(node, (spec) => (spec.Availability = "active")),
@@ -40,6 +42,7 @@ export const activate = (node: Node): Action => ({
 export const addLabel = (node: Node): Action<"key" | "value"> => ({
   verb: "Add label",
   object: `to ${nodeName(node.ID)}`,
+  needs: "admin",
   fields: { key: { label: "Key" }, value: { label: "Value", optional: true } },
   command: ({ key, value }) => ["node", "update", `--label-add=${key}=${value}`, nodeName(node.ID)],
   run: ({ key, value }) => change(node, (spec) => (spec.Labels = { ...spec.Labels, [key]: value })),
@@ -48,6 +51,7 @@ export const addLabel = (node: Node): Action<"key" | "value"> => ({
 export const removeLabel = (node: Node, key: string): Action => ({
   verb: "Remove",
   object: `the label ${key}`,
+  needs: "admin",
   text: "Tasks whose constraints need it leave this node.",
   danger: true,
   command: () => ["node", "update", `--label-rm=${key}`, nodeName(node.ID)],
@@ -62,6 +66,7 @@ async function pruned(name: string, body: object) {
 export const prune = (id: string): Action<"all" | "containers"> => ({
   verb: "Prune",
   object: nodeName(id),
+  needs: "admin",
   text: "This removes the build cache, and unused images without a name. Volumes stay, and so does what a service needs.",
   danger: true,
   fields: {
@@ -78,6 +83,7 @@ export const prune = (id: string): Action<"all" | "containers"> => ({
 export const pruneVolume = (id: string, volume: string): Action => ({
   verb: "Remove",
   object: `the volume ${volume}`,
+  needs: "admin",
   text: "Its data is deleted for good. The build cache and unused images without a name go too.",
   danger: true,
   command: () => ["node", "prune", `--volume=${volume}`, nodeName(id)],

@@ -1,7 +1,8 @@
 // What can be done to containers, volumes, certificates and the other simple objects.
 
-import { docker, v1, type V1 } from "../api/client";
+import { ANY_DEPLOYER, docker, hasRole, toChange, v1, type V1 } from "../api/client";
 import { sentence } from "../format";
+import { stackIn } from "../state/objects";
 import type { Action } from "../ui/action";
 
 const LOSSES = {
@@ -13,9 +14,15 @@ const LOSSES = {
   config: "Its data can't be recovered. A config that a service uses is not removed.",
 };
 
-export const remove = (kind: keyof typeof LOSSES, name: string, id = name): Action => ({
+export const remove = (
+  kind: keyof typeof LOSSES,
+  name: string,
+  id = name,
+  stack?: string,
+): Action => ({
   verb: "Remove",
   object: `the ${kind} ${name}`,
+  needs: toChange(stack),
   text: LOSSES[kind],
   danger: true,
   command: () => [kind, "rm", name],
@@ -27,6 +34,7 @@ export const remove = (kind: keyof typeof LOSSES, name: string, id = name): Acti
 export const control = (verb: "start" | "stop" | "restart", name: string, id: string): Action => ({
   verb: sentence(verb),
   object: name,
+  needs: "admin",
   danger: verb !== "start",
   command: () => [verb, name],
   run: () => docker("POST", `/containers/${id}/${verb}`),
@@ -38,32 +46,47 @@ const newId = () =>
     (byte % (index ? 36 : 10)).toString(36),
   ).join("");
 
-export const backUp = ({ ID, Name, Node }: V1["Volume"]): Action => ({
+/** A volume may belong to a stack without its label. The daemon shows none of another to a deployer. */
+function toChangeVolume({ Labels }: V1["Volume"]) {
+  const stack = stackIn(Labels);
+  return stack ? toChange(stack) : ANY_DEPLOYER;
+}
+
+export const backUp = (volume: V1["Volume"]): Action => ({
   verb: "Back up",
-  object: Name,
-  command: () => ["volume", "backup", `${Name}@${Node}`],
-  run: () => v1("post", "/volumes/{name}/backups", { name: ID, body: { ID: newId() } }),
+  object: volume.Name,
+  needs: toChangeVolume(volume),
+  command: () => ["volume", "backup", `${volume.Name}@${volume.Node}`],
+  run: () => v1("post", "/volumes/{name}/backups", { name: volume.ID, body: { ID: newId() } }),
 });
 
 export const backUpCluster: Action = {
   verb: "Back up",
   object: "the cluster's state",
+  needs: "admin",
   command: () => ["swarm", "backup"],
   run: () => v1("post", "/swarm/backups", { body: { ID: newId() } }),
 };
 
-export const forgetVolume = ({ ID, Name, Node }: V1["Volume"]): Action => ({
-  verb: "Remove",
-  object: `the volume ${Name}`,
-  text: `Its backups end, and its standby copies are dropped. The data stays on ${Node}, whose Disk tab can delete it.`,
-  danger: true,
-  command: () => ["volume", "rm", "--cluster", `${Name}@${Node}`],
-  run: () => v1("delete", "/volumes/{name}", { name: ID }),
-});
+export function forgetVolume(volume: V1["Volume"]): Action {
+  const { ID, Name, Node, Driver, Options } = volume;
+  const isPlain = ["", "local"].includes(Driver) && !Object.keys(Options).length;
+  const rest = hasRole("admin") ? "whose Disk tab can delete it" : "where an admin can delete it";
+  return {
+    verb: "Remove",
+    object: `the volume ${Name}`,
+    needs: isPlain ? toChangeVolume(volume) : "admin",
+    text: `Its backups end, and its standby copies are dropped. The data stays on ${Node}, ${rest}.`,
+    danger: true,
+    command: () => ["volume", "rm", "--cluster", `${Name}@${Node}`],
+    run: () => v1("delete", "/volumes/{name}", { name: ID }),
+  };
+}
 
 export const renew = (host: string): Action => ({
   verb: "Renew",
   object: `the certificate of ${host}`,
+  needs: "admin",
   command: () => ["cert", "renew", host],
   run: () => v1("post", "/certificates/{name}/renew", { name: host }),
 });
@@ -71,6 +94,7 @@ export const renew = (host: string): Action => ({
 export const silence = ({ Kind, Subject }: V1["Condition"]): Action<"hours"> => ({
   verb: "Silence",
   object: `${Kind} of ${Subject.Name}`,
+  needs: "admin",
   text: "No alert is sent for it meanwhile. It stays on this page.",
   fields: { hours: { label: "Hours", type: "number", initial: "2" } },
   command: ({ hours }) => ["alert", "silence", `--kind=${Kind}`, `--for=${hours}h`, Subject.Name],

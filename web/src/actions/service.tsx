@@ -1,9 +1,10 @@
 // What can be done to a service.
 
-import { docker, v1 } from "../api/client";
+import { docker, toChange, v1 } from "../api/client";
 import type { Service, ServiceSpec } from "../api/docker";
 import { imageName } from "../format";
 import { Preview } from "../parts/plan";
+import { stackIn, stackOf } from "../state/objects";
 import { go } from "../state/route";
 import type { Action } from "../ui/action";
 import { changeSpec, readSpec } from "./change";
@@ -28,6 +29,7 @@ export function scale(service: Service): Action<"replicas"> {
   return {
     verb: "Scale",
     object: Name,
+    needs: toChange(stackOf(service)),
     text:
       service.Spec.Labels["shoal.autoscale"] &&
       "This service is autoscaled. You can only stop it with 0, and start it again.",
@@ -46,6 +48,7 @@ export function restart(service: Service): Action {
   return {
     verb: "Restart",
     object: service.Spec.Name,
+    needs: toChange(stackOf(service)),
     text: "All tasks are replaced in a rolling update. The settings stay as they are.",
     command: () => ["svc", "restart", service.Spec.Name],
     preview: () => <Preview load={() => plan(service, edit)} />,
@@ -59,6 +62,7 @@ export function rebalance(service?: Service): Action {
   return {
     verb: "Rebalance",
     object: service?.Spec.Name ?? "all services",
+    needs: toChange(service && stackOf(service)),
     text: "Tasks move to the nodes that have too few, one at a time. Each new task serves before the old one stops.",
     command: () => ["svc", "rebalance", service?.Spec.Name ?? false],
     preview: () => <Preview load={() => v1("post", "/plan/rebalance", { body })} />,
@@ -71,6 +75,7 @@ export function setImage(service: Service): Action<"image" | "canary"> {
   return {
     verb: "Set image",
     object: `of ${Name}`,
+    needs: toChange(stackOf(service)),
     fields: {
       image: { label: "Image", initial: imageName(TaskTemplate.ContainerSpec.Image) },
       canary: {
@@ -101,6 +106,7 @@ export function setImage(service: Service): Action<"image" | "canary"> {
 export const rollBack = ({ ID, Spec }: Service, to: number): Action => ({
   verb: "Roll back",
   object: `${Spec.Name} to version ${to}`,
+  needs: toChange(stackIn(Spec.Labels)),
   command: () => ["svc", "rollback", `--to=${to}`, Spec.Name],
   preview: () => (
     <Preview
@@ -121,6 +127,7 @@ const STEERING = {
 export const steer = ({ ID, Spec }: Service, action: keyof typeof STEERING): Action => ({
   verb: STEERING[action][0],
   object: `the update of ${Spec.Name}`,
+  needs: toChange(stackIn(Spec.Labels)),
   text: STEERING[action][1],
   command: () => ["svc", "rollout", action, Spec.Name],
   run: () => v1("post", "/services/{name}/rollout", { name: ID, query: { action } }),
@@ -129,6 +136,7 @@ export const steer = ({ ID, Spec }: Service, action: keyof typeof STEERING): Act
 export const runNow = ({ ID, Spec }: Service): Action => ({
   verb: "Run",
   object: `${Spec.Name} now`,
+  needs: toChange(stackIn(Spec.Labels)),
   command: () => ["svc", "run-now", Spec.Name],
   run: async () => void (await v1("post", "/services/{name}/runs", { name: ID })),
 });
@@ -136,6 +144,7 @@ export const runNow = ({ ID, Spec }: Service): Action => ({
 export const removeService = ({ ID, Spec }: Service): Action => ({
   verb: "Remove",
   object: Spec.Name,
+  needs: toChange(stackIn(Spec.Labels)),
   text: "Its tasks stop, and its versions are forgotten. Its volumes stay.",
   danger: true,
   command: () => ["svc", "rm", Spec.Name],

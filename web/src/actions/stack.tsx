@@ -1,6 +1,6 @@
 // What can be done to a stack.
 
-import { request, v1, type V1 } from "../api/client";
+import { request, toChange, v1, type V1 } from "../api/client";
 import { Preview } from "../parts/plan";
 import type { Action } from "../ui/action";
 import { FileDiff } from "../ui/code";
@@ -25,6 +25,7 @@ export function deploy(stack: string, draft: Draft, done: () => void): Action<"p
   return {
     verb: "Deploy",
     object: stack,
+    needs: toChange(stack),
     fields: PRUNE,
     command: ({ prune }) => ["stack", "deploy", "-c", "compose.yaml", prune && "--prune", stack],
     preview: ({ prune }) => (
@@ -49,6 +50,7 @@ export function rollBackStack(name: string, To: number): Action<"prune"> {
   return {
     verb: "Roll back",
     object: `${name} to version ${To}`,
+    needs: toChange(name),
     fields: PRUNE,
     command: ({ prune }) => ["stack", "rollback", `--to=${To}`, prune && "--prune", name],
     preview: ({ prune }) => <Preview of={prune} load={() => send(true, prune)} />,

@@ -38,6 +38,21 @@ export function hasRole(role: V1["GrantRole"], stack?: string) {
   return !caller || caller.Admin || caller.Grants.some(fits);
 }
 
+/** Who may do something: an admin, or also a deployer of the stack. The empty name stands for any stack. */
+export type Right = "admin" | { deployerOf: string };
+
+export const ANY_DEPLOYER: Right = { deployerOf: "" };
+
+/** The right to change what belongs to `stack`. What belongs to none is for admins. */
+export const toChange = (stack: string | null | undefined): Right =>
+  stack ? { deployerOf: stack } : "admin";
+
+export const may = (right: Right) =>
+  right === "admin" ? hasRole("admin") : hasRole("deployer", right.deployerOf);
+
+/** A command for a hint, unless the caller would be refused it. */
+export const ifAllowed = (right: Right, command: string) => (may(right) ? command : undefined);
+
 export class ApiError extends Error {
   constructor(
     readonly status: number,

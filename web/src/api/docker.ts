@@ -136,6 +136,7 @@ export interface Network {
   Scope: string;
   Driver: string;
   Ingress: boolean;
+  Labels: Labels | null;
   IPAM: { Config: { Subnet?: string }[] };
 }
 

@@ -69,7 +69,7 @@ function Found({ container }: { container: Container }) {
         tabs={{
           overview,
           logs: <Logs id={State.StartedAt} source={containerLogs(Id, Config.Tty)} />,
-          terminal: canWrite() && <Terminal target={{ container: shortId(Id) }} />,
+          terminal: canWrite("admin") && <Terminal target={{ container: shortId(Id) }} />,
           settings: <Settings container={container} />,
         }}
       />

@@ -1,7 +1,7 @@
 // Jobs and their runs.
 
 import { runNow } from "../actions/service";
-import { v1, type V1 } from "../api/client";
+import { ifAllowed, v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { duration, sortedBy } from "../format";
 import { serviceLink } from "../parts/links";
@@ -62,7 +62,10 @@ export function Jobs() {
             icon: "jobs",
             title: "No jobs yet",
             text: "A job runs to its end, once or on a schedule.",
-            command: "shoal svc create --name report --schedule @daily busybox date",
+            command: ifAllowed(
+              "admin",
+              "shoal svc create --name report --schedule @daily busybox date",
+            ),
           }}
           columns={[
             { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },

@@ -1,6 +1,7 @@
 // Images, networks, secrets and events: the pages that are one list.
 
 import { remove } from "../actions/object";
+import { ifAllowed } from "../api/client";
 import type { Image, Network, Secret, Service } from "../api/docker";
 import { bytes, shortId, sortedBy } from "../format";
 import { Events } from "../parts/events";
@@ -9,6 +10,7 @@ import { code } from "../parts/settings";
 import { useContainers } from "../parts/tables";
 import { cluster } from "../state/cluster";
 import { useEngine } from "../state/load";
+import { stackIn } from "../state/objects";
 import { inCluster, onlyHere } from "../state/status";
 import { Do } from "../ui/action";
 import { Card, Loaded, Page } from "../ui/layout";
@@ -84,7 +86,10 @@ export function Networks() {
                 inCluster() && { title: "Used by", class: "wide", cell: users },
                 {
                   title: "",
-                  cell: (it) => removable(it) && <Do action={remove("network", it.Name, it.Id)} />,
+                  cell: (it) =>
+                    removable(it) && (
+                      <Do action={remove("network", it.Name, it.Id, stackIn(it.Labels))} />
+                    ),
                 },
               ]}
             />
@@ -118,7 +123,7 @@ export function Secrets() {
             icon: "secrets",
             title: "No secrets or configs yet",
             text: "A secret reaches only the nodes whose tasks need it.",
-            command: "shoal secret create password ./password.txt",
+            command: ifAllowed("admin", "shoal secret create password ./password.txt"),
           }}
           columns={[
             { title: "Name", value: (it) => it.Spec.Name, cell: (it) => <b>{it.Spec.Name}</b> },
@@ -128,7 +133,10 @@ export function Secrets() {
             { title: "Used by", class: "wide", cell: users },
             {
               title: "",
-              cell: (it) => !users(it) && <Do action={remove(it.kind, it.Spec.Name, it.ID)} />,
+              cell: (it) =>
+                !users(it) && (
+                  <Do action={remove(it.kind, it.Spec.Name, it.ID, stackIn(it.Spec.Labels))} />
+                ),
             },
           ]}
         />

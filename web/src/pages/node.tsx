@@ -26,7 +26,7 @@ import { Badge, Prose, When } from "../ui/text";
 export function Nodes() {
   const { node, tasksByNode } = cluster.use();
   return (
-    <Page title="Nodes" actions={hasRole("admin") && <Do action={rebalance()} />}>
+    <Page title="Nodes" actions={<Do action={rebalance()} />}>
       <Conditions about={(it) => it.Kind === "node" || it.Kind === "cluster"} />
       <Card>
         <Table
@@ -70,7 +70,7 @@ export const Machine = () => (
 
 export function NodePage({ name: id }: { name: string }) {
   const { node: nodes, tasksByNode } = cluster.use();
-  if (id === "self") return <Machine />;
+  if (id === "self" && hasRole("admin")) return <Machine />;
   const node = nodes.get(id);
   if (!node) return <Missing kind="node" name={id} />;
   const { Spec, Status, Description } = node;
@@ -88,12 +88,10 @@ export function NodePage({ name: id }: { name: string }) {
       state={nodeState(node)}
       summary={[nodeRole(node), Status.Addr, resources(Description.Resources)].join(" · ")}
       actions={
-        hasRole("admin") && (
-          <>
-            {Spec.Availability !== "active" && <Do action={activate(node)} primary />}
-            {Spec.Availability !== "drain" && <Do action={drain(node)} />}
-          </>
-        )
+        <>
+          {Spec.Availability !== "active" && <Do action={activate(node)} primary />}
+          {Spec.Availability !== "drain" && <Do action={drain(node)} />}
+        </>
       }
     >
       <Tabs

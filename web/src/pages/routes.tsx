@@ -1,7 +1,7 @@
 // Routes, and the certificates of their hosts.
 
 import { renew } from "../actions/object";
-import { v1, type V1 } from "../api/client";
+import { ANY_DEPLOYER, ifAllowed, v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { number } from "../format";
 import { Conditions } from "../parts/conditions";
@@ -47,7 +47,7 @@ const RouteTable = ({ routes, filter }: { routes: V1["RouteStatus"][]; filter?: 
       icon: "routes",
       title: "No routes yet",
       text: "A route sends the requests for a host to a service, and gets its certificate.",
-      command: "shoal svc update --route-add example.com:80 web",
+      command: ifAllowed(ANY_DEPLOYER, "shoal svc update --route-add example.com:80 web"),
     }}
     columns={[
       {

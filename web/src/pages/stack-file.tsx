@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { deploy, type Draft } from "../actions/stack";
-import { v1, type V1 } from "../api/client";
+import { may, toChange, v1, type V1 } from "../api/client";
 import { useLoad } from "../state/load";
 import { Observable } from "../state/observable";
 import { go, href } from "../state/route";
@@ -51,7 +51,7 @@ export function File({ stack, version }: { stack: string; version: V1["StackVers
       )}
       <Editor
         text={draft.text}
-        onInput={canWrite() ? (text) => keep(stack, { ...draft, text }) : undefined}
+        onInput={canWrite(toChange(stack)) ? (text) => keep(stack, { ...draft, text }) : undefined}
       />
     </Card>
   );
@@ -77,14 +77,17 @@ export function NewStack() {
     keep("");
     go("stacks", name);
   };
-  const review = name && <Do action={deploy(name, draft, done)} text="Review and deploy" primary />;
+  const review = name && may(toChange(name)) && (
+    <Do action={deploy(name, draft, done)} text="Review and deploy" primary />
+  );
+  const obstacle = name ? "You are no deployer of a stack with this name." : "It needs a name.";
   return (
     <Page title="New stack" parents={{ Stacks: href("stacks") }}>
       <label class="field">
         Name
         <input value={name} onInput={(event) => setName(event.currentTarget.value.trim())} />
       </label>
-      <Card title="compose.yaml" aside={review || <span class="muted">It needs a name.</span>}>
+      <Card title="compose.yaml" aside={review || <span class="muted">{obstacle}</span>}>
         <Editor text={draft.text} onInput={(text) => keep("", { ...draft, text })} />
       </Card>
     </Page>

@@ -3,7 +3,7 @@
 
 import type { ComponentChildren } from "preact";
 import { rollBackStack } from "../actions/stack";
-import { ApiError, hasRole, v1, type V1 } from "../api/client";
+import { ANY_DEPLOYER, ApiError, hasRole, ifAllowed, v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { counted, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
@@ -63,7 +63,7 @@ export function Stacks() {
   const stacks = [...new Map([...empty, ...byStack()])].filter(([name]) => name);
   const changed = (services: Service[]) =>
     Math.max(0, ...services.map((it) => Date.parse(it.UpdatedAt))) / 1000;
-  const create = canWrite() && (
+  const create = canWrite(ANY_DEPLOYER) && (
     <a class="button primary" href={href("new-stack")}>
       New stack
     </a>
@@ -79,7 +79,7 @@ export function Stacks() {
             icon: "stacks",
             title: "No stacks yet",
             text: "A stack is the services of one Compose file. It has versions, and can be rolled back.",
-            command: "shoal deploy",
+            command: ifAllowed(ANY_DEPLOYER, "shoal deploy"),
           }}
           columns={[
             {

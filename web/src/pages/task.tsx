@@ -1,5 +1,6 @@
 // One task.
 
+import { toChange } from "../api/client";
 import { imageName, shortId } from "../format";
 import { nodeLink } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
@@ -8,7 +9,7 @@ import { code, TaskSettings } from "../parts/settings";
 import { Terminal } from "../parts/terminal";
 import { Usage } from "../parts/usage";
 import { cluster } from "../state/cluster";
-import { taskName, taskState } from "../state/objects";
+import { stackOf, taskName, taskState } from "../state/objects";
 import { href } from "../state/route";
 import { canWrite } from "../ui/action";
 import { Card, Facts, Missing, Page, Skeleton, Tabs } from "../ui/layout";
@@ -64,7 +65,9 @@ export function TaskPage({ name: id }: { name: string }) {
         tabs={{
           overview,
           logs: <TaskLogs of="tasks" name={id} tasks={[task]} />,
-          terminal: canWrite() && <Terminal target={{ task: id }} />,
+          terminal: canWrite(toChange(service && stackOf(service))) && (
+            <Terminal target={{ task: id }} />
+          ),
           settings: <TaskSettings spec={task.Spec} />,
         }}
       />

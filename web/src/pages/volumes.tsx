@@ -1,7 +1,7 @@
 // Volumes with their copies and backups, and the backup of the cluster's own state.
 
 import { backUp, backUpCluster, forgetVolume, remove } from "../actions/object";
-import { hasRole, v1, type V1 } from "../api/client";
+import { ANY_DEPLOYER, hasRole, ifAllowed, v1, type V1 } from "../api/client";
 import type { LocalVolume } from "../api/docker";
 import { bytes, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
@@ -68,7 +68,10 @@ export function Volumes() {
                 icon: "volumes",
                 title: "No service has a volume",
                 text: "A named volume keeps a task's data, and can have backups and standby copies.",
-                command: "shoal svc update --mount-add source=data,target=/data db",
+                command: ifAllowed(
+                  ANY_DEPLOYER,
+                  "shoal svc update --mount-add source=data,target=/data db",
+                ),
               }}
               columns={[
                 { title: "Name", value: (it) => it.Name, cell: nameCell },

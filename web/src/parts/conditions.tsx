@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { silence } from "../actions/object";
-import type { V1 } from "../api/client";
+import { may, toChange, type V1 } from "../api/client";
 import { number, sentence } from "../format";
 import { SEVERITY_TONES } from "../state/objects";
 import { href } from "../state/route";
@@ -25,6 +25,13 @@ function address({ Kind, ID, Name }: V1["Subject"]): string {
   }[Kind];
 }
 
+/** The commands of conditions that only look, and that a viewer may run. */
+const FOR_VIEWERS =
+  /^shoal (svc (explain|logs|ps)|(node|route|volume) ls|(cert|volume) inspect|stack wait|usage)\b/;
+
+const isUsable = ({ Command, Subject }: V1["Condition"]) =>
+  !!Command && (FOR_VIEWERS.test(Command) || may(toChange(Subject.Stack)));
+
 /** Shows all conditions, or those whose subject `about` chooses. */
 export function Conditions({ about }: { about?: (subject: V1["Subject"]) => boolean }) {
   const [limit, setLimit] = useState(FIRST_ROWS);
@@ -46,7 +53,7 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
               <Prose text={sentence(it.Quote ? `${it.Reason}: ${it.Quote}` : it.Reason)} />
             </div>
             <div class="remedy">
-              {it.Command && <Command line={it.Command} />}
+              {isUsable(it) && <Command line={it.Command} />}
               {inCluster() && !isStale() && it.Severity !== "notice" && <Do action={silence(it)} />}
             </div>
           </li>

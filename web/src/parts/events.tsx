@@ -1,7 +1,7 @@
 // What has happened in the last day, and who did it.
 
 import { useEffect, useState } from "preact/hooks";
-import type { V1 } from "../api/client";
+import { hasRole, type V1 } from "../api/client";
 import { follow } from "../api/stream";
 import { imageName, printable, shortId } from "../format";
 import { cluster } from "../state/cluster";
@@ -99,7 +99,10 @@ const what = (event: Event) => (
 export function Events({ about = {} }: { about?: About }) {
   const [kind, setKind] = useState<keyof typeof TYPES>(inCluster() ? "Changes" : "All");
   const events = useEvents(about, TYPES[kind]);
-  const kinds = Object.keys(TYPES) as (keyof typeof TYPES)[];
+  // Only admins get the events of containers.
+  const kinds = (Object.keys(TYPES) as (keyof typeof TYPES)[]).filter(
+    (name) => name !== "Containers" || hasRole("admin"),
+  );
   const aside = <Choice label="Kind of events" options={kinds} value={kind} onChange={setKind} />;
   return (
     <Card title="The last 24 hours" aside={inCluster() && aside}>

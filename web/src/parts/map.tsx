@@ -42,7 +42,9 @@ export function ClusterMap() {
             {nodeRole(node)} ·{" "}
             {counted(tasks.length, node.Status.State === "down" ? "lost task" : "task")}
           </p>
-          <Load node={node} series={usage?.Parts.find((it) => it.Name === nodeName(node.ID))} />
+          {seesMachines() && (
+            <Load node={node} series={usage?.Parts.find((it) => it.Name === nodeName(node.ID))} />
+          )}
           <Tasks tasks={tasks} named={named} pointed={pointed} />
         </article>
       ))}

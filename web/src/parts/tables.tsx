@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { ifAllowed } from "../api/client";
 import type { ContainerSummary, Service, Task } from "../api/docker";
 import { imageName, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
@@ -39,7 +40,7 @@ export const ServiceTable = ({ services, filter }: { services: Service[]; filter
       icon: "services",
       title: "No services yet",
       text: "A service keeps a number of containers running, on whichever nodes have room.",
-      command: "shoal svc create --name web --replicas 3 --publish 80:80 nginx",
+      command: ifAllowed("admin", "shoal svc create --name web --replicas 3 --publish 80:80 nginx"),
     }}
     columns={[
       { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },

@@ -1,7 +1,7 @@
 // The names and states of objects, in the same words and colours on every page.
 
 import type { V1 } from "../api/client";
-import type { Node, Service, Task, TaskState } from "../api/docker";
+import type { Labels, Node, Service, Task, TaskState } from "../api/docker";
 import { sentence, shortId } from "../format";
 import { cluster } from "./cluster";
 import { gravest } from "./status";
@@ -35,7 +35,9 @@ export function trouble(id: string): State | undefined {
   return state(SEVERITY_TONES[condition.Severity], condition.Kind.replace(/^node_/, ""));
 }
 
-export const stackOf = (service: Service) => service.Spec.Labels["com.docker.stack.namespace"];
+export const stackIn = (labels: Labels | null) => labels?.["com.docker.stack.namespace"];
+
+export const stackOf = (service: Service) => stackIn(service.Spec.Labels);
 
 export const isJob = ({ Spec: { Mode } }: Service) => !!(Mode.ReplicatedJob ?? Mode.GlobalJob);
 

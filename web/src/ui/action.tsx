@@ -3,7 +3,7 @@
 
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
-import { hasRole, session } from "../api/client";
+import { may, type Right, session } from "../api/client";
 import { shellWords } from "../format";
 import { actionsDone, useSettled } from "../state/load";
 import { Observable } from "../state/observable";
@@ -27,6 +27,8 @@ export interface Action<Key extends string = never> {
   verb: string;
   /** What it applies to. The dialog's title is the verb and this. */
   object: string;
+  /** Only who has this right gets the button. */
+  needs: Right;
   text?: string;
   /** It destroys something, or interrupts what runs. */
   danger?: boolean;
@@ -41,10 +43,10 @@ export interface Action<Key extends string = never> {
 const asked = new Observable<Action<string> | undefined>(undefined);
 const toast = new Observable<{ text: string } | undefined>(undefined);
 
-export const canWrite = () =>
-  typeof session.value === "object" && !session.value.ReadOnly && hasRole("deployer");
+export const canWrite = (needs: Right) =>
+  typeof session.value === "object" && !session.value.ReadOnly && may(needs);
 
-/** The button of an action. A read-only session and a viewer have none. */
+/** The button of an action. A read-only session has none, nor has a role that is too low. */
 export function Do<Key extends string>(props: {
   action: Action<Key>;
   text?: string;
@@ -54,8 +56,13 @@ export function Do<Key extends string>(props: {
   const ask = () => asked.set(action as Action<string>);
   const label = text ?? `${action.verb} ${action.object}`;
   return (
-    canWrite() && (
-      <button type="button" class={primary ? "primary" : ""} aria-label={label} onClick={ask}>
+    canWrite(action.needs) && (
+      <button
+        type="button"
+        class={primary ? "action primary" : "action"}
+        aria-label={label}
+        onClick={ask}
+      >
         {text ?? action.verb}
       </button>
     )

@@ -14,6 +14,7 @@ services:
 END
 shoal stack allow shop --image busybox
 shoal stack deploy -d --resolve-image never -c compose.yaml bank
+shoal stack deploy -d --resolve-image never -c compose.yaml blog
 shoal stack deploy --resolve-image never -c compose.yaml shop
 open_port --name team.test
 soon trust
@@ -21,6 +22,7 @@ soon remote curl -fsS --noproxy '*' --cacert root.pem --connect-to ::127.0.0.1: 
 
 invite vera --role viewer --stack shop
 invite dan --role deployer --stack shop
+shoal user grant dan --role viewer --stack blog
 
 # Chromium is told the key of the certificate that curl has just verified.
 PORT_KEY=$(remote openssl s_client -connect 127.0.0.1:7443 -servername team.test -alpn http/1.1 2>/dev/null |
