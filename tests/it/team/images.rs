@@ -20,7 +20,7 @@ fn root_a_deployer_builds_and_runs_its_own_images_and_reaches_no_others() {
         let variables = [("PRIVATE", REGISTRY.to_owned()), ("PUBLIC", PUBLIC_REGISTRY.to_owned())];
         tell(
             test,
-            "team/images names caches options contexts turns network registries",
+            "team/images names caches options contexts turns locked network registries",
             &variables,
         )
         .await;

@@ -181,6 +181,22 @@ release_steps() {
     is "$1" lines grep -l 'Successfully built' turn-*.log
 }
 
+# `lock_ends_build NODE BASE FLAG…`: a locked stack takes no build, and the one that runs on NODE ends without moving its name.
+lock_ends_build() {
+    dockerfile "FROM $2" 'RUN sleep 600'
+    try -t late "${@:3}" >late.log 2>&1 &
+    local build=$!
+    soon is 1 lines on "$1" steps
+    shoal svc create -d --name shop_agent --label com.docker.stack.namespace=shop --privileged --replicas 0 busybox
+    refused 'only admins can change or enter' try -t late "${@:3}"
+    soon is 0 lines on "$1" steps
+    if wait "$build"; then return 1; fi
+    lacks shop/late on "$1" shoal image ls
+    shoal svc rm shop_agent
+    soon lacks shop_agent shoal svc ls
+}
+locked() { lock_ends_build manager1 busybox; }
+
 network() {
     local outside=${PUBLIC%:*} address
     for address in "$outside" 169.254.169.254; do
@@ -251,16 +267,18 @@ leftovers() {
     cp app/compose.yaml preview
     printf '%s\n' 'FROM busybox' 'COPY word /' 'RUN --mount=type=cache,target=/c cp /word /c/' >preview/Dockerfile
     local name first
-    for name in pr-1 pr-2; do
+    for name in pr-2 pr-1; do
         echo $name >preview/word
         dan stack deploy --expires 1h -c preview/compose.yaml shop-$name
+        # What a node has never seen in use is kept for an hour, so this comes well before its successors.
+        dan build --stack shop-$name -t release:1 --label number=1 preview
     done
     dan build --stack shop-pr-1 -t held --label held=yes preview
     shoal create --name holder stack.invalid/shop-pr-1/held true
     dan build --stack shop-pr-3 -t early preview
 
     # A release goes when a later one runs, unless a rollback could bring it back.
-    for name in 1 2 3; do dan build --stack shop-pr-2 -t "release:$name" --label "number=$name" preview; done
+    for name in 2 3; do dan build --stack shop-pr-2 -t "release:$name" --label "number=$name" preview; done
     first=$(image_of shop-pr-2_web)
     dan svc update --image stack.invalid/shop-pr-2/release:2 shop-pr-2_web
     soon is '2 3' sorted shoal images --format '{{.Tag}}' stack.invalid/shop-pr-2/release
@@ -302,6 +320,7 @@ other_builder() {
     has 'on node worker1' try --platform "linux/$narrow" -t allowed
     refused "a build for a stack can't have" try --platform "linux/$narrow" --network host
     soon has 'by the node' shoal audit --user dan --outcome refused -n 1 --format '{{.Reason}}'
+    lock_ends_build worker1 private --platform "linux/$narrow"
 }
 
 for scene; do "$scene"; done

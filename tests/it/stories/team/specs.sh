@@ -129,3 +129,17 @@ shoal stack allow shop --network bank_default --secret bank_key --volume bank_da
 dans_docker stack deploy --resolve-image never -c shared.yaml shop
 dan stack deploy -c shared.yaml shop
 is 'balance balance RESTIC_PASSWORD=words' dan service exec shop_report sh -c 'wget -qO- bank_web; cat /bank/index.html /run/secrets/bank_key'
+
+# A job that has not run yet gets no volume of a later stack whose name begins with `shop_`.
+with_volume() { printf 'services:\n  %s: {image: busybox, %s, volumes: ["%s:/a:ro"]}\nvolumes: {%s: {}}\n' "$1" "$2" "$3" "$3" >"$1.yaml"; }
+with_volume spy 'x-schedule: "@yearly"' eu_data
+with_volume db 'deploy: {replicas: 0}' data
+dan stack deploy -d -c spy.yaml shop
+refused 'service `shop_spy` of stack `shop` can mount it' shoal stack deploy -d -c db.yaml shop_eu
+shoal stack allow shop --volume shop_eu_data
+shoal stack deploy -d -c db.yaml shop_eu
+
+# The name of a volume is checked with the values of its placeholders.
+by_update 'not a valid volume name' --label-add v=/../bank_data --mount-add 'source=shop_q{{.Service.Labels.v}},target=/loot'
+dan service update --no-resolve-image --mount-add 'source={{.Service.Name}},target=/own' shop_web
+has shop_web dan volume ls
