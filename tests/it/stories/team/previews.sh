@@ -84,15 +84,14 @@ refused 'was there before the preview' deploy --expires 1h pr-3
 # Data that its node has found under the name stays, whatever is done to the volume afterwards.
 on worker1 docker volume create pr-6_data
 deploy --expires 1h pr-6
-shoal volume reset --force pr-6_data
+shoal volume reset pr-6_data
 shoal stack rm pr-6
 is 2 volume pr-6_data '{{.Epoch}}'
 
-# A backup has `staging` as a preview whose time runs out. Since then, a real stack has taken the name.
+# A backup has `staging` as a preview of an hour. Since then, a real stack has taken the name.
 deploy --expires 1h staging
-deploy --detach --expires 5s staging
 shoal swarm backup --key-file key state
-soon is_gone staging
+shoal stack rm staging
 deploy staging
 shoal svc exec staging_db sh -c 'echo real >/data/real; sync'
 lost=$(shoal info -f '{{.Swarm.NodeID}}')
@@ -102,7 +101,8 @@ host reboot manager1
 has 'Previews: staging' shoal swarm restore --dry-run --key-file key state
 has 'Previews: staging' shoal swarm restore --key-file key state
 soon shoal node rm "$lost"
-soon has 'staging:1:in 2' expiries
+expires_tomorrow() { [[ $(expiries) =~ staging:1:in\ 2[34]\ hours ]]; }
+soon expires_tomorrow
 soon shoal volume adopt staging_data --node worker1
 shoal stack rm staging
 is real on worker1 docker run --rm --network none -v staging_data:/data busybox cat /data/real
