@@ -8,6 +8,8 @@ use crate::hosts::{Hosts, IMAGE};
 use crate::series::Series;
 use anyhow::{Context as _, Result, ensure};
 use hyper::Method;
+use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
+use nix::unistd::Pid;
 use rand::seq::SliceRandom as _;
 use serde_json::{Value, json};
 use shoal_model::access::port::DEFAULT_PORT;
@@ -54,6 +56,10 @@ struct Caller {
 }
 
 pub(crate) async fn measure(rounds: Option<usize>) -> Result<()> {
+    // The daemons and curl inherit one core. On several, the places that they happen to get matter more than any check.
+    let mut core = CpuSet::new();
+    core.set(sched_getcpu()?)?;
+    sched_setaffinity(Pid::from_raw(0), &core)?;
     let hosts = Hosts::start(3, 1).await?;
     let outcome = compare_all(&hosts, rounds.unwrap_or(ROUNDS)).await;
     hosts.finish(outcome).await
