@@ -101,7 +101,7 @@ soon is completed state shop_web
 
 # No rollback brings back what is no longer allowed.
 dan service update --no-resolve-image --mount-rm /photos shop_web
-shoal stack disallow shop --bind "$PWD/photos"
+has 'service `shop_web`' shoal stack disallow shop --bind "$PWD/photos"
 soon dan service exec shop_web true
 refused 'may not read' dan service rollback -d shop_web
 refused 'may not read' dans_docker service rollback -d shop_web
