@@ -73,7 +73,7 @@ export function Actions() {
   const [action, told] = [asked.use(), toast.use()];
   return (
     <>
-      {action && <Dialog action={action} />}
+      {action && <Dialog key={`${action.verb} ${action.object}`} action={action} />}
       <div class="toast" aria-live="polite">
         {told && (
           <Note tone="ok">
