@@ -67,9 +67,12 @@ impl<'a> Later<'a> {
         }
         let mut check = Check::new(self.state, &access, stack);
         check.rollback(&service.spec, &spec);
-        check.finish().map_err(first_line)?;
+        check.finish().map_err(not_rolled_back)?;
         // An admin's update may itself be what locks the stack.
-        if is_canary || service.history.deployer.is_none() { Ok(()) } else { self.unlocked(stack) }
+        if is_canary || service.history.deployer.is_none() {
+            return Ok(());
+        }
+        self.unlocked(stack).map_err(not_rolled_back)
     }
 
     /// Checks that the service's canary may be promoted although nobody has asked for that.
@@ -157,6 +160,14 @@ impl<'a> Later<'a> {
 /// A status has room for one refusal.
 fn first_line(Failure { error, .. }: Failure) -> Failure {
     Failure::new(error.code, error.message.lines().next().unwrap_or_default())
+}
+
+/// It names no command that forces the rollback. An admin would paste that, and so do what has just been prevented.
+fn not_rolled_back(failure: Failure) -> Failure {
+    let why = first_line(failure).error.message;
+    Failure::precondition(format!(
+        "{why}; don't force the rollback, but deploy a corrected version, as an admin if the stack is locked"
+    ))
 }
 
 fn not_deployed(failure: Failure) -> Failure {

@@ -247,14 +247,7 @@ pub(crate) fn way_back(
         };
     let target = rollback::target(state, service, old, number);
     let actions = service::take_back(state, service, target, rollout, message, now)?;
-    let checked =
-        service::written_specs(&actions).try_for_each(|spec| later.rollback(service, spec, number));
-    checked.map_err(|refusal| {
-        Failure::precondition(format!(
-            "{}; deploy a corrected version, or an admin can run `shoal svc rollback {}`",
-            refusal.error.message, member.name
-        ))
-    })?;
+    service::written_specs(&actions).try_for_each(|spec| later.rollback(service, spec, number))?;
     Ok(actions)
 }
 

@@ -358,11 +358,7 @@ fn denial(inputs: &Inputs<'_>, previous: &ServiceSpec) -> Option<String> {
     let service = inputs.service;
     let number = service.history.last_completed().map_or(0, |version| version.number);
     let spec = for_rollback(inputs.state, previous);
-    let refusal = Later::new(inputs.state).rollback(service, &spec, number).err()?;
-    Some(format!(
-        "{}; deploy a corrected version, or an admin can run `shoal svc rollout abort {}`",
-        refusal.error.message, spec.name
-    ))
+    Later::new(inputs.state).rollback(service, &spec, number).err().map(|why| why.error.message)
 }
 
 fn paused(service: &Service, status: &UpdateStatus, why: &str) -> StoreAction {

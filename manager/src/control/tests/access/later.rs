@@ -184,7 +184,7 @@ async fn a_failed_update_rolls_back_unless_that_brings_what_a_deployer_may_not_h
         if let Some(words) = refusal {
             assert_eq!(status.state, UpdateState::Paused);
             assert!(status.message.contains(words), "{meanwhile:?}: {status:?}");
-            assert!(status.message.ends_with("`shoal svc rollout abort shop_app`"), "{status:?}");
+            assert!(status.message.ends_with("as an admin if the stack is locked"), "{status:?}");
         }
     }
 }
