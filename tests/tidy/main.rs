@@ -235,6 +235,14 @@ fn arrows_point_at_something_purer() {
     assert!(wrong.is_empty(), "arrows that are not in the picture: {wrong:?}");
 }
 
+/// On macOS that library reads the keychain, and then the client can only be linked with Apple's SDK.
+#[test]
+fn one_crate_reads_the_authorities_of_the_system() {
+    let all = dependencies();
+    let readers = all.iter().filter(|(_, used)| used.contains("rustls-native-certs"));
+    assert_eq!(Vec::from_iter(readers.map(|(name, _)| name)), ["shoal-http"]);
+}
+
 #[test]
 fn every_crate_is_in_the_picture() {
     for name in dependencies().keys() {

@@ -136,7 +136,7 @@ impl Service<Uri> for Connector {
 
 /// The system's authorities, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Unreadable files are skipped.
 #[cfg(target_os = "linux")]
-fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
+pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     let mut found = rustls_native_certs::load_native_certs().certs;
     // With either variable the library reads nothing else. As with Docker, a private authority in one of them must not
     // cut the machine off from public registries.
@@ -151,7 +151,7 @@ fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
 /// The authorities that macOS keeps in a file, and those in `SSL_CERT_FILE`. A program that reads the keychain can only be
 /// linked with Apple's SDK.
 #[cfg(not(target_os = "linux"))]
-fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
+pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     use rustls::pki_types::pem::PemObject as _;
     let files = std::env::var_os("SSL_CERT_FILE").into_iter().chain(["/etc/ssl/cert.pem".into()]);
     files

@@ -20,7 +20,7 @@ mod reach;
 pub use address::{is_loopback, mask_credentials, parse_url, resolve};
 pub use certificates::Certificates;
 pub use client::{Client, Request, next_chunk, read_body, successful};
-pub use connector::Trust;
+pub use connector::{Trust, system_authorities};
 pub use download::{Download, download, login};
 pub use error::RequestError;
 pub use exchange::exchange;

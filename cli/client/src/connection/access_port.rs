@@ -51,7 +51,7 @@ impl PortAccess {
         let (builder, algorithms) = tls::builder();
         let Some(pin) = self.pin()? else {
             let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(shoal_http::system_authorities());
             return Ok(builder.with_root_certificates(roots).with_no_client_auth());
         };
         let verifier = Arc::new(PinnedRoot { pin: pin.to_owned(), algorithms });
