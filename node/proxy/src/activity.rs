@@ -25,6 +25,8 @@ pub(crate) struct Activity {
     has_unread_body: AtomicBool,
     /// The connection has left HTTP for another protocol.
     is_tunnel: AtomicBool,
+    /// The latest answer has neither a length nor chunks, so only the end of the connection tells where it ends.
+    answer_ends_by_closing: AtomicBool,
 }
 
 impl Activity {
@@ -40,6 +42,7 @@ impl Activity {
             discarding: AtomicU64::new(0),
             has_unread_body: AtomicBool::new(false),
             is_tunnel: AtomicBool::new(false),
+            answer_ends_by_closing: AtomicBool::new(false),
         })
     }
 
@@ -66,6 +69,14 @@ impl Activity {
 
     pub(crate) fn become_tunnel(&self) {
         self.is_tunnel.store(true, Relaxed);
+    }
+
+    pub(crate) fn set_answer_ends_by_closing(&self, ends_by_closing: bool) {
+        self.answer_ends_by_closing.store(ends_by_closing, Relaxed);
+    }
+
+    pub(crate) fn answer_ends_by_closing(&self) -> bool {
+        self.answer_ends_by_closing.load(Relaxed)
     }
 
     /// The number of requests so far, if the next bytes of HTTP/1 can only belong to the head of another.

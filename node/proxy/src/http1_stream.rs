@@ -1,8 +1,10 @@
 //! The bytes of a client that speaks HTTP/1: what happens before hyper reads them, and after hyper is done.
 
 use crate::activity::Activity;
+use crate::client_stream::ClientStream;
 use crate::request_line::Escaper;
 use bytes::Bytes;
+use socket2::SockRef;
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
@@ -12,9 +14,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// Escapes targets, and closes in such a way that the client gets the last response.
-pub(crate) struct Http1Stream<S> {
-    stream: S,
+/// Escapes targets, and closes in such a way that the client gets the last response and knows whether it is whole.
+pub(crate) struct Http1Stream {
+    stream: Box<dyn ClientStream>,
     activity: Arc<Activity>,
     escaper: Escaper,
     /// What an escaped piece has beyond the reader's buffer.
@@ -23,11 +25,17 @@ pub(crate) struct Http1Stream<S> {
     head_after: Option<u64>,
     linger: Duration,
     lingers_until: Option<Instant>,
+    /// The kernel ends the connection with a reset, unless it has been shut down before.
+    ends_with_reset: bool,
 }
 
-impl<S: AsyncRead + Unpin> Http1Stream<S> {
+impl Http1Stream {
     /// `linger` is for how long the rest of a refused request is read at most.
-    pub(crate) fn new(stream: S, activity: &Arc<Activity>, linger: Duration) -> Self {
+    pub(crate) fn new(
+        stream: Box<dyn ClientStream>,
+        activity: &Arc<Activity>,
+        linger: Duration,
+    ) -> Self {
         Self {
             stream,
             activity: Arc::clone(activity),
@@ -36,7 +44,18 @@ impl<S: AsyncRead + Unpin> Http1Stream<S> {
             head_after: None,
             linger,
             lingers_until: None,
+            ends_with_reset: false,
         }
+    }
+
+    /// A client of HTTP/1.0 takes an orderly close for the end of an answer without a length. If that answer breaks
+    /// off, only a reset keeps the client from showing or caching the part as the whole (RFC 9112, section 8).
+    /// The option is set before the first byte, so that it also holds if this process is killed.
+    fn set_ends_with_reset(&mut self, ends_with_reset: bool) -> io::Result<()> {
+        if std::mem::replace(&mut self.ends_with_reset, ends_with_reset) == ends_with_reset {
+            return Ok(());
+        }
+        SockRef::from(self.stream.socket()).set_linger(ends_with_reset.then_some(Duration::ZERO))
     }
 
     /// A piece is taken for the start of a request only while hyper is known to wait for a head, so no body is changed.
@@ -73,7 +92,7 @@ impl<S: AsyncRead + Unpin> Http1Stream<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Http1Stream<S> {
+impl AsyncRead for Http1Stream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -95,13 +114,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Http1Stream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
+impl AsyncWrite for Http1Stream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write(context, bytes)
+        let this = self.get_mut();
+        this.set_ends_with_reset(this.activity.answer_ends_by_closing())?;
+        Pin::new(&mut this.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -110,6 +131,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        // hyper shuts down only after an answer that is whole. After any other, it drops the stream.
+        this.set_ends_with_reset(false)?;
         if this.lingers_until.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;
             this.lingers_until = this.is_mid_request().then(|| Instant::now() + this.linger);

@@ -41,6 +41,7 @@ mod activity;
 mod balancer;
 mod checks;
 mod client_body;
+mod client_stream;
 mod compression;
 mod cors;
 mod dead_machines;

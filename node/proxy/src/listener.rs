@@ -2,6 +2,7 @@
 
 use crate::activity::Activity;
 use crate::client_body::ClientBody;
+use crate::client_stream::ClientStream;
 use crate::headers::{Peer, is_in};
 use crate::http1_stream::Http1Stream;
 use crate::limits::Place;
@@ -11,7 +12,7 @@ use crate::reply::Ticket;
 use crate::shared::{Connection, Shared};
 use crate::{preamble, request};
 use hyper::Version;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use shoal_model::entrance::READY_PATH;
@@ -21,7 +22,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -77,10 +77,6 @@ async fn stopping(is_stopping: &mut watch::Receiver<bool>) {
     drop(is_stopping.wait_for(|is_stopping| *is_stopping).await);
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 struct Arrival {
     shared: Arc<Shared>,
     address: IpAddr,
@@ -125,7 +121,7 @@ impl Arrival {
         &mut self,
         mut stream: TcpStream,
         tls: Option<TlsAcceptor>,
-    ) -> Option<(Box<dyn Stream>, bool)> {
+    ) -> Option<(Box<dyn ClientStream>, bool)> {
         stream.set_nodelay(true).ok()?;
         // Otherwise the kernel takes megabytes for a slow reader, who then looks silent for minutes.
         SockRef::from(&stream).set_tcp_notsent_lowat(BUFFER_BYTES as u32).ok()?;
@@ -174,16 +170,24 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
             return Box::pin(std::future::ready(Err(HangUp::NoPreamble)));
         }
         let is_http2 = request.version() == Version::HTTP_2;
+        let knows_chunks = request.version() != Version::HTTP_10;
         let request = request.map(|body| ClientBody::new(body, is_http2, &connection.activity));
         // It is taken before any work, since even a redirect holds memory until the client has read it.
         let place = connection.shared.requests.take(connection.place.address());
         let open = connection.activity.begin();
         let ticket = Ticket { open, place, entry: None, cookies: Vec::new(), is_admitted: false };
-        Box::pin(async move { Ok(request::handle(connection, request, ticket).await) })
+        let without_chunks = (!knows_chunks).then(|| Arc::clone(&connection.activity));
+        Box::pin(async move {
+            let response = request::handle(connection, request, ticket).await;
+            if let Some(activity) = without_chunks {
+                activity.set_answer_ends_by_closing(response.body().size_hint().exact().is_none());
+            }
+            Ok(response)
+        })
     }
 }
 
-async fn serve_http1(connection: Arc<Connection>, stream: Box<dyn Stream>) {
+async fn serve_http1(connection: Arc<Connection>, stream: Box<dyn ClientStream>) {
     let mut builder = http1::Builder::new();
     // Head and body are copied into one buffer, and so into one record of TLS.
     builder.max_buf_size(BUFFER_BYTES).header_read_timeout(None).writev(false);
@@ -194,7 +198,7 @@ async fn serve_http1(connection: Arc<Connection>, stream: Box<dyn Stream>) {
     run(&connection, std::pin::pin!(serving.with_upgrades()), |_| {}).await;
 }
 
-async fn serve_http2(connection: Arc<Connection>, stream: Box<dyn Stream>) {
+async fn serve_http2(connection: Arc<Connection>, stream: Box<dyn ClientStream>) {
     let mut builder = http2::Builder::new(Spawner);
     builder.max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEADER_LIST_BYTES_MAX);
     builder

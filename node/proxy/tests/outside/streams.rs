@@ -1,11 +1,13 @@
 //! What flows for long: web sockets, event streams, and large bodies.
 
 use crate::frames::Frames;
-use crate::site::{Site, Tasks, echo, get, request};
+use crate::site::{Site, Tasks, echo, get, request, tcp};
 use crate::wire::{Message, Wire};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use shoal_model::route::RouteTls;
 use std::io::Read;
+use std::sync::{Arc, Barrier};
 
 pub(crate) const CHUNKED: &str =
     "HTTP/1.1 200 X\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
@@ -167,4 +169,34 @@ fn head_expect_and_old_clients_work() {
     assert_eq!(wire.ask(get("/old")).body, "until the end");
     wire.send(get("/last").replace("1.1", "1.0"));
     assert!(wire.rest().ends_with("\r\n\r\n/last"));
+}
+
+/// nginx asks in HTTP/1.0 unless it is told otherwise, and would put the part into its cache.
+#[test]
+fn a_client_without_chunks_can_tell_a_broken_answer_from_a_whole_one() {
+    const LARGE_BYTES: usize = 4 << 20;
+    let has_begun = Arc::new(Barrier::new(2));
+    let for_task = Arc::clone(&has_begun);
+    let tasks = Tasks::start(move |head, wire| {
+        if !["/whole", "/broken"].contains(&head.target()) {
+            return echo(head, wire);
+        }
+        wire.send(format!("{CHUNKED}5\r\npart\n\r\n"));
+        for_task.wait();
+        if head.target() == "/whole" {
+            wire.send(format!("{LARGE_BYTES:X}\r\n{}\r\n0\r\n\r\n", "a".repeat(LARGE_BYTES)));
+        }
+        None
+    });
+    let mut site = Site::new(tasks.port);
+    site.route("shop.test", tasks.port, |route| route.options.tls = RouteTls::Off);
+    let body_bytes = |target| {
+        let mut wire = Wire::new(tcp(1, site.http));
+        wire.send(get(target).replace("1.1", "1.0"));
+        assert_eq!(wire.head().unwrap().status(), 200);
+        has_begun.wait();
+        wire.body_until_close().map(|body| body.len())
+    };
+    assert_eq!(body_bytes("/whole"), Some(5 + LARGE_BYTES));
+    assert_eq!(body_bytes("/broken"), None);
 }

@@ -121,6 +121,12 @@ impl Wire {
         unless_closed(self.0.read_to_end(&mut bytes));
         String::from_utf8_lossy(&bytes).into_owned()
     }
+
+    /// Reads a body that ends with its connection. `None` if the peer resets it, and so says that the body is not whole.
+    pub(crate) fn body_until_close(&mut self) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        unless_closed(self.0.read_to_end(&mut bytes)).map(|_| bytes)
+    }
 }
 
 fn unless_closed<T>(result: std::io::Result<T>) -> Option<T> {

@@ -40,7 +40,7 @@ fn read_body(wire: &mut Wire, head: &Message, end: &str, view: &mut View) -> Opt
     } else if let Some(length) = head.all("content-length").first() {
         body = wire.bytes(length.parse().unwrap())?;
     } else if end == "client" {
-        body = wire.rest().into_bytes();
+        body = wire.body_until_close()?;
     }
     note(view, &format!("{end} body"), &String::from_utf8_lossy(&body));
     Some(())
