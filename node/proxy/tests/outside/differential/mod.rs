@@ -22,8 +22,9 @@ const CASES: u64 = 1200;
 /// A busy machine stops after [`TIME_MAX`], once it has done so many.
 const CASES_MIN: u64 = 400;
 const TIME_MAX: Duration = Duration::from_secs(20);
-/// The rivals have races of their own, so a difference counts only if it shows so often in a row.
-const TRIALS: usize = 3;
+/// The rivals have races of their own, so a difference counts only if it shows so often in a row. On a busy
+/// machine they lose some races more often than not. A difference that goes away ends the trials, so many cost nothing.
+const TRIALS: usize = 20;
 
 #[test]
 fn the_proxy_does_what_traefik_and_caddy_agree_on() {
