@@ -188,9 +188,9 @@ fn rejected() {
         let reason = refusal(&runtime, &bad).await;
         assert!(reason.contains("app/UPPER"), "{reason}");
         // Nothing listens there. It may work later, so this is not a rejection.
-        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let registry = closed.local_addr().unwrap();
-        drop(closed);
         let far = task(&["sleep", "1"], |spec| {
             spec.container.image = format!("{registry}/app:1");
         });

@@ -1,9 +1,9 @@
 //! Starts the proxies and their backend. Each rival keeps its connections to the backend, and writes no log.
 
-use crate::process::{self, Process};
+use crate::process::{self, Process, ReservedPort};
 use shoal_model::ServiceId;
 use shoal_model::ingress::{IngressState, ProxyRoute, SiteCertificate};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -100,7 +100,8 @@ fn shoal(
 
 /// Runs `line` in `dir`, and waits until it answers for `shop.test`.
 fn program(dir: &Path, name: &'static str, line: &str, settings: &str, backend: u16) -> Contender {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let reserved = ReservedPort::new();
+    let port = reserved.number();
     let file = format!("{name}.yml");
     let fill = |text: &str| {
         let text = text.replace("PORT", &port.to_string()).replace("BACKEND", &backend.to_string());

@@ -4,7 +4,9 @@ use shoal_model::cluster::Redacted;
 use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, SiteCertificate};
 use shoal_model::route::RouteOptions;
 use shoal_model::{NodeId, ServiceId, TaskId};
+use socket2::{Domain, Socket, Type};
 use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -47,6 +49,25 @@ impl Process {
         let mut line = String::new();
         BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         line
+    }
+}
+
+/// A port of loopback for another program to listen on.
+///
+/// A port that is merely found free may be given to any connection before that program has started. This one stays
+/// bound, but never listens, so a program that sets `SO_REUSEADDR` can bind it too.
+pub(crate) struct ReservedPort(Socket);
+
+impl ReservedPort {
+    pub(crate) fn new() -> Self {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.set_reuse_address(true).unwrap();
+        socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        Self(socket)
+    }
+
+    pub(crate) fn number(&self) -> u16 {
+        self.0.local_addr().unwrap().as_socket().unwrap().port()
     }
 }
 

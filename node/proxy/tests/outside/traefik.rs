@@ -5,7 +5,7 @@
 
 mod options;
 
-use crate::process::{self, Process};
+use crate::process::{self, Process, ReservedPort};
 use crate::site::{Site, Tasks, tcp};
 use crate::traefik_labels::{self, Case, Generator};
 use crate::wire::{Message, Wire};
@@ -17,7 +17,7 @@ use shoal_model::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use shoal_traefik::{Input, Source, Translation};
 use std::collections::BTreeMap;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -251,6 +251,7 @@ impl<'a> Visitor<'a> {
 
 struct Traefik {
     _process: Process,
+    _ports: [ReservedPort; 4],
     http: u16,
     https: u16,
     /// What Docker's API lists.
@@ -271,10 +272,8 @@ impl Traefik {
             Some(())
         });
         std::fs::write(dir.join("dynamic.yml"), file).unwrap();
-        // The ports are held together, so that they differ.
-        let listeners = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [http, https, lan, vpn] =
-            listeners.map(|listener| listener.local_addr().unwrap().port());
+        let ports = [(); 4].map(|()| ReservedPort::new());
+        let [http, https, lan, vpn] = ports.each_ref().map(ReservedPort::number);
         let flags = format!(
             "--global.checknewversion=false --log.level=FATAL --providers.providersthrottleduration=10ms \
              --entrypoints.web.address=127.0.0.1:{http} --entrypoints.websecure.address=127.0.0.1:{https} \
@@ -291,7 +290,7 @@ impl Traefik {
         let process = Process(
             child.expect("Traefik 3 is on the PATH, or `cargo xtask test` has installed it"),
         );
-        Self { _process: process, http, https, services }
+        Self { _process: process, _ports: ports, http, https, services }
     }
 
     /// Returns when Traefik serves these labels and its file on both ports. One more service tells that in a header.

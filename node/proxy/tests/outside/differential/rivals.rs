@@ -1,8 +1,8 @@
 //! Traefik and Caddy with their defaults, in front of one task.
 
-use crate::process::Process;
+use crate::process::{Process, ReservedPort};
 use crate::wire::Wire;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -40,7 +40,8 @@ pub(super) fn start(dir: &Path, task: u16) -> [Rival; 2] {
 }
 
 fn run(dir: &Path, line: &str, settings: &str, task: u16) -> Rival {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let reserved = ReservedPort::new();
+    let port = reserved.number();
     let file = format!("{port}.yml");
     let fill = |text: &str| {
         let text = text.replace("PORT", &port.to_string());
@@ -52,7 +53,7 @@ fn run(dir: &Path, line: &str, settings: &str, task: u16) -> Rival {
     let mut command = Command::new(program);
     command.args(args.split_whitespace()).current_dir(dir).env("HOME", dir);
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let process =
+    let mut process =
         Process(child.expect("the rival is on the PATH, or `cargo xtask test` has installed it"));
     let status = || {
         let mut wire = Wire::new(TcpStream::connect(("127.0.0.1", port)).ok()?);
@@ -61,6 +62,7 @@ fn run(dir: &Path, line: &str, settings: &str, task: u16) -> Rival {
     };
     let deadline = Instant::now() + Duration::from_secs(120);
     while status() != Some(200) {
+        assert_eq!(process.0.try_wait().unwrap(), None, "`{line}` has ended");
         assert!(Instant::now() < deadline, "`{line}` does not serve the task");
         std::thread::sleep(Duration::from_millis(20));
     }
