@@ -1,4 +1,4 @@
-//! Removing what a killed host left in the cgroup hierarchies.
+//! Thawing and removing what a killed host left in the cgroup hierarchies.
 
 use crate::error::PlaygroundError;
 use std::io;
@@ -8,8 +8,28 @@ use std::time::{Duration, Instant};
 /// How long the kernel may take to let go of a killed process's cgroup.
 const EMPTY_MAX: Duration = Duration::from_secs(5);
 
-/// Removes `parent` with all below it from every hierarchy.
+/// Thaws `parent` and all below it, so that the processes there that were killed can end.
+///
+/// With cgroup v1 a frozen process outlives SIGKILL, and its host does too. A container is frozen while it is paused,
+/// and for a moment whenever its volumes are copied together. Cgroup v2 needs nothing of this.
+pub(crate) fn thaw_tree(parent: &str) {
+    thaw(&Path::new("/sys/fs/cgroup/freezer").join(parent.trim_start_matches('/')));
+}
+
+/// A group may be gone at any moment. Any other failure shows in the caller's wait for the processes.
+fn thaw(dir: &Path) {
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
+    drop(std::fs::write(dir.join("freezer.state"), "THAWED"));
+    for entry in entries.flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            thaw(&entry.path());
+        }
+    }
+}
+
+/// Removes `parent` with all below it from every hierarchy. Its processes must have been killed.
 pub(crate) fn remove_tree(parent: &str) -> Result<(), PlaygroundError> {
+    thaw_tree(parent);
     let relative = parent.trim_start_matches('/');
     for root in hierarchies() {
         let dir = root.join(relative);

@@ -1,7 +1,7 @@
 //! One host: its init, its daemon, commands in it.
 
-use crate::disk;
 use crate::error::PlaygroundError;
+use crate::{cgroups, disk};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -205,7 +205,8 @@ impl Host {
         };
         self.tether = None;
         self.daemon_pid = None;
-        self.gone(pid).await?;
+        // The daemon may have frozen another container between the signal and its own end.
+        self.gone(pid, || cgroups::thaw_tree(&self.cgroup_parent)).await?;
         self.forget_addresses().await?;
         if self.has_disk { self.wait_for_disk().await } else { Ok(()) }
     }
@@ -242,7 +243,10 @@ impl Host {
     }
 
     fn kill_init(&self) -> Result<(), PlaygroundError> {
-        self.init_pid.map_or(Ok(()), |pid| self.signal(pid, Signal::SIGKILL))
+        let Some(pid) = self.init_pid else { return Ok(()) };
+        self.signal(pid, Signal::SIGKILL)?;
+        cgroups::thaw_tree(&self.cgroup_parent);
+        Ok(())
     }
 
     /// SIGKILL to its daemon only; containers, and the rest of the host, live on.
@@ -276,7 +280,7 @@ impl Host {
             return Ok(());
         };
         self.signal(pid, signal)?;
-        self.gone(pid).await
+        self.gone(pid, || {}).await
     }
 
     /// Sends a signal to its daemon, SIGSTOP for example.
@@ -294,8 +298,9 @@ impl Host {
         }
     }
 
-    /// Waits until a process is gone or is a zombie: the playground is not always its parent.
-    async fn gone(&self, pid: i32) -> Result<(), PlaygroundError> {
+    /// Waits until a process is gone or is a zombie: the playground is not always its parent. `meanwhile` is
+    /// called each time that it is still there.
+    async fn gone(&self, pid: i32, meanwhile: impl Fn()) -> Result<(), PlaygroundError> {
         let ended = || {
             let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
                 return true;
@@ -310,7 +315,11 @@ impl Host {
         };
         let what = format!("the exit of process {pid} on host `{}`", self.name);
         wait_until(&what, Duration::from_secs(10), || {
-            if ended() { Ok(()) } else { Err("it is still running".to_owned()) }
+            if ended() {
+                return Ok(());
+            }
+            meanwhile();
+            Err("it is still running")
         })
         .await
     }

@@ -24,7 +24,7 @@ pub fn cgroup_root(dir: &Path) -> String {
 }
 
 /// SIGKILL for every process in a pinned network namespace, until there is none.
-async fn kill_inhabitants(pins: &Path) -> Result<(), PlaygroundError> {
+async fn kill_inhabitants(pins: &Path, cgroup_root: &str) -> Result<(), PlaygroundError> {
     let namespaces: Vec<_> = match std::fs::read_dir(pins) {
         Ok(entries) => entries.flatten().filter_map(|pin| namespace(&pin.path())).collect(),
         Err(_) => Vec::new(),
@@ -37,6 +37,7 @@ async fn kill_inhabitants(pins: &Path) -> Result<(), PlaygroundError> {
             .filter_map(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).err())
             .filter(|errno| *errno != Errno::ESRCH)
             .collect();
+        cgroups::thaw_tree(cgroup_root);
         if left.is_empty() {
             Ok(())
         } else {
@@ -189,7 +190,7 @@ impl State {
         };
         // Ignore the recorded process ids: one may have been reused, and a host may have started without being recorded.
         // These namespaces contain only the playground's processes.
-        note(kill_inhabitants(&self.dir.join("netns")).await);
+        note(kill_inhabitants(&self.dir.join("netns"), &cgroup_root(&self.dir)).await);
         for host in &mut self.hosts {
             host.forget();
         }

@@ -25,6 +25,11 @@ fn root_tasks_of_a_killed_host_run_elsewhere() {
     with_cluster(1, 3, async |test| {
         test.shoal("manager1", &format!("svc create --name web --replicas 8 {SLEEP}")).await;
         let before = test.running("manager1", "web").await;
+        // A frozen container keeps neither its host from dying nor the playground from being removed.
+        for (host, network) in [("worker1", "bridge"), ("worker2", "bridge"), ("worker3", "host")] {
+            test.shoal(host, &format!("run -d --name frozen --network {network} {SLEEP}")).await;
+            test.shoal(host, "pause frozen").await;
+        }
         test.cluster_mut().host_mut("worker1").unwrap().kill().await.unwrap();
         replaced(test, "manager1", 8, &["worker1"]).await;
         let after = test.running("manager1", "web").await;
