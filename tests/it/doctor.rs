@@ -3,6 +3,7 @@
 use crate::full_disk::{fill, inside, on_small_disk};
 use crate::harness::{TestCluster, eventually, shoal_program, with_cluster, with_hosts};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 
 /// These checks are about the machine that runs the tests, which need not be in good order.
 const SHARED_WITH_THE_MACHINE: [&str; 3] = ["clock", "cgroups", "security"];
@@ -72,10 +73,12 @@ fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
         finds(test, "manager1", &[], &[]).await;
 
         let pid = test.cluster().host("manager1").unwrap().init_pid.unwrap();
-        let bind = || std::net::UdpSocket::bind("0.0.0.0:2377").unwrap();
-        let socket = crate::harness::inside(format!("/proc/{pid}/ns/net").as_ref(), bind);
-        finds(test, "manager1", &["--machine"], &["warning ports: UDP port 2377…`listen`"]).await;
-        drop(socket);
+        for (port, fix) in [(2377, "`listen`"), (51821, "`wg show`")] {
+            let bind = move || std::net::UdpSocket::bind(("0.0.0.0", port)).unwrap();
+            let _socket = crate::harness::inside(format!("/proc/{pid}/ns/net").as_ref(), bind);
+            let expected = format!("warning ports: UDP port {port}…{fix}");
+            finds(test, "manager1", &["--machine"], &[&expected]).await;
+        }
 
         on_small_disk(test, "manager1", 32 << 20).await;
         fill(&inside(test, "manager1", ""), 1 << 19);
@@ -86,6 +89,27 @@ fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
         let status = |check| &*found.iter().find(|finding| finding.check == check).unwrap().status;
         assert_eq!(status("kernel"), "ok");
         assert_ne!(status("daemon"), "ok");
+    });
+}
+
+#[test]
+fn root_the_kernel_gives_no_port_of_the_mesh_to_a_socket_that_asks_for_any_port() {
+    with_hosts(1, 0, &["--wireguard-port", "51820"], async |test| {
+        // The machine's owner has reserved a port too.
+        let settings = "cd /proc/sys/net/ipv4; echo 51819 51823 >ip_local_port_range; \
+            echo 51822 >ip_local_reserved_ports";
+        let host = test.cluster_mut().host_mut("manager1").unwrap();
+        host.stop_daemon().await.unwrap();
+        host.run(["sh", "-ec", settings]).await.unwrap();
+        let netns = host.netns.clone();
+        test.cluster_mut().restart_daemon("manager1").await.unwrap();
+
+        let given = crate::harness::inside(&netns, || {
+            let sockets = (0..5).filter_map(|_| std::net::UdpSocket::bind("0.0.0.0:0").ok());
+            let sockets = Vec::from_iter(sockets);
+            BTreeSet::from_iter(sockets.iter().map(|socket| socket.local_addr().unwrap().port()))
+        });
+        assert_eq!(given, [51819, 51823].into());
     });
 }
 

@@ -25,6 +25,8 @@ use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventT
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::error::chain;
+use shoal_overlay_net::local::reserve_ports;
+use shoal_overlay_net::probe::PROBE_PORT;
 use shoal_overlay_net::{FloatingHandle, InstanceTag};
 use shoal_queries::{Responder, Storage};
 use shoal_spawn::AbortOnDropHandle;
@@ -129,6 +131,10 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     let ended = if invocation.stop_containers {
         runtime.block_on(only_stop_containers(&config.options))
     } else {
+        let of_mesh = config.options.wireguard_port.into_iter().chain([PROBE_PORT]);
+        if let Err(err) = reserve_ports(of_mesh) {
+            tracing::warn!(err = chain(&err), "failed to reserve the ports of the mesh");
+        }
         runtime.block_on(run(invocation, &config, &levels, inherited, page))
     };
     // Drop this first: a process that waits for the pid file to disappear must find the data root free.

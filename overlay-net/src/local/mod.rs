@@ -28,6 +28,7 @@ pub use plan::{
     PortPublish, Sender, mac_of,
 };
 pub use reserve::{HostPorts, PortRequest};
+pub use settings::reserve_ports;
 pub use siblings::{Presence, Turn};
 
 use crate::InstanceTag;

@@ -1,6 +1,6 @@
-//! Settings below /proc/sys/net that routed containers need.
+//! Settings below /proc/sys/net that routed containers and the mesh need.
 //!
-//! Host-wide settings are only ever relaxed, and in such a way that other interfaces behave as before.
+//! Host-wide settings are changed only in such a way that other interfaces and programs behave as before.
 
 use crate::local::LocalNetError;
 use crate::local::links::write_setting;
@@ -10,6 +10,21 @@ use std::path::PathBuf;
 
 const CONF: &str = "/proc/sys/net/ipv4/conf";
 const CONF_IPV6: &str = "/proc/sys/net/ipv6/conf";
+const RESERVED_PORTS: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
+
+/// Keeps the kernel from giving these ports to a socket that asks for any port. Ports that are reserved stay so.
+///
+/// The mesh binds its ports only once the node has heard from the managers. By then the daemon has sockets that it
+/// keeps for good, so it calls this before it opens the first.
+///
+/// # Errors
+/// When `net.ipv4.ip_local_reserved_ports` can't be read or written.
+pub fn reserve_ports(ports: impl IntoIterator<Item = u16>) -> Result<(), LocalNetError> {
+    // A write replaces the list. The kernel sorts it, and drops what is repeated.
+    let others = Some(read(RESERVED_PORTS)?).filter(|list| !list.is_empty());
+    let all = others.into_iter().chain(ports.into_iter().map(|port| port.to_string()));
+    write_setting(RESERVED_PORTS, &Vec::from_iter(all).join(","))
+}
 
 /// Turns on forwarding, and moves reverse path filtering from the whole host to its single interfaces.
 pub(crate) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {

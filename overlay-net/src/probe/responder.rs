@@ -10,7 +10,10 @@ use tokio::task::JoinSet;
 
 /// Why there is no responder.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to open the probe port {PROBE_PORT} at the mesh address `{address}`")]
+#[error(
+    "failed to open the probe port {PROBE_PORT} at the mesh address `{address}` (`ss -lunp sport = :{PROBE_PORT}` \
+     shows whether another program has it)"
+)]
 pub struct ResponderError {
     address: Ipv4Addr,
     #[source]

@@ -6,10 +6,11 @@ use nix::sys::statvfs::FsFlags;
 use shoal_client::server::{Check, Finding, absolute_time, human_size};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
+use shoal_overlay_net::probe::PROBE_PORT;
 use shoal_transport::files::IdentityFiles;
 use shoal_transport::{Identity, renewal};
 use std::io::ErrorKind;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 /// The kernel's estimate of the clock's error stops here while nothing adjusts the clock. `timedatectl` uses it too.
@@ -68,14 +69,13 @@ pub(super) fn clock() -> Finding {
     Check::Clock.warning(message, SET_CLOCK)
 }
 
-/// Whether the ports of a cluster are free. A member has them already, also while its daemon is stopped.
+/// Whether the ports of a cluster are free. A member has those that can be set already, also while its daemon is stopped.
 pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
+    let of_probes = probe_port(setup);
     if setup.is_member {
-        return Vec::new();
+        return Vec::from_iter(of_probes);
     }
-    let taken = setup.ports.iter().filter(|(_, addr)| {
-        UdpSocket::bind(addr).is_err_and(|err| err.kind() == ErrorKind::AddrInUse)
-    });
+    let taken = setup.ports.iter().filter(|(_, addr)| is_taken(*addr));
     let taken = taken.map(|(setting, addr)| {
         let port = addr.port();
         Check::Ports.warning(
@@ -87,7 +87,29 @@ pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
         )
     });
     let all = setup.ports.map(|(_, addr)| addr.port().to_string()).join(", ");
-    Check::Ports.ok_unless(taken.collect(), format!("UDP {all} are free"))
+    Check::Ports.ok_unless(taken.chain(of_probes).collect(), format!("UDP {all} are free"))
+}
+
+/// Whether a program has the port of the probes at all addresses, as a second WireGuard interface often does.
+fn probe_port(setup: &DaemonSetup) -> Option<Finding> {
+    // A node has the port only at its mesh address, which is no obstacle to a socket at this one.
+    if !is_taken(SocketAddr::from(([127, 0, 0, 254], PROBE_PORT))) {
+        return None;
+    }
+    let message = format!(
+        "UDP port {PROBE_PORT} is taken, and a node of a cluster needs it to tell the others that it is alive"
+    );
+    let fix = format!(
+        "give another port to the program that `ss -lunp sport = :{PROBE_PORT}` shows, or to the interface in `wg show`"
+    );
+    Some(match setup.is_member {
+        true => Check::Ports.error(message, fix),
+        false => Check::Ports.warning(message, fix),
+    })
+}
+
+fn is_taken(addr: SocketAddr) -> bool {
+    UdpSocket::bind(addr).is_err_and(|err| err.kind() == ErrorKind::AddrInUse)
 }
 
 pub(super) fn docker(setup: &DaemonSetup) -> Finding {
