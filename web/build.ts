@@ -6,11 +6,10 @@ import { basename } from "node:path";
 import { gzipSync } from "node:zlib";
 import manifest from "./package.json";
 
-/** The most that a browser loads before a terminal is opened, compressed. */
+/** The most that a browser loads to show the overview, compressed. */
 const BUDGET_BYTES = 150_000;
-const ON_DEMAND = /^(xterm-|licenses)/;
 
-const { outputFiles } = await build({
+const { outputFiles, metafile } = await build({
   entryPoints: ["src/main.tsx", "src/index.html", "src/icon.svg"],
   loader: { ".html": "copy", ".svg": "copy", ".woff2": "file" },
   outdir: "dist",
@@ -20,6 +19,7 @@ const { outputFiles } = await build({
   target: "es2023",
   minify: true,
   write: false,
+  metafile: true,
 });
 
 const licenses = Object.keys(manifest.dependencies).map((name) => {
@@ -30,11 +30,18 @@ const files = [...outputFiles, { path: "licenses.txt", contents: licenses.join("
   (file) => ({ name: basename(file.path), bytes: gzipSync(file.contents, { level: 9 }) }),
 );
 
-const size = files.reduce((sum, it) => sum + (ON_DEMAND.test(it.name) ? 0 : it.bytes.length), 0);
+// The loop also visits the files that it adds.
+const atOnce = new Set(["main.js", "main.css", "index.html", "icon.svg"]);
+for (const name of atOnce) {
+  for (const { path, kind } of metafile.outputs[`dist/${name}`]?.imports ?? []) {
+    if (kind !== "dynamic-import") atOnce.add(basename(path));
+  }
+}
+const size = files.reduce((sum, it) => sum + (atOnce.has(it.name) ? it.bytes.length : 0), 0);
 if (size > BUDGET_BYTES) {
-  throw new Error(`the page has ${size} compressed bytes, and may have ${BUDGET_BYTES}`);
+  throw new Error(`the first page has ${size} compressed bytes, and may have ${BUDGET_BYTES}`);
 }
 rmSync("dist", { recursive: true, force: true });
 mkdirSync("dist");
 for (const { name, bytes } of files) writeFileSync(`dist/${name}.gz`, bytes);
-console.log(`The page has ${size} of ${BUDGET_BYTES} compressed bytes, without the terminal.`);
+console.log(`The first page has ${size} of ${BUDGET_BYTES} compressed bytes.`);

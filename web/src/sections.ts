@@ -2,19 +2,31 @@
 
 import type { ComponentType } from "preact";
 import { ANY_DEPLOYER, may, type Right } from "./api/client";
-import { ContainerPage, Containers } from "./pages/container";
-import { Jobs } from "./pages/jobs";
-import { AllEvents, Images, Networks, Secrets } from "./pages/lists";
-import { Machine, NodePage, Nodes } from "./pages/node";
 import { Overview } from "./pages/overview";
-import { Routes } from "./pages/routes";
-import { ServicePage, Services } from "./pages/service";
-import { StackPage, Stacks } from "./pages/stack";
-import { NewStack } from "./pages/stack-file";
-import { TaskPage } from "./pages/task";
-import { LocalVolumes, Volumes } from "./pages/volumes";
 import { inCluster } from "./state/status";
 import type { IconName } from "./ui/icon";
+import { lazy } from "./ui/lazy";
+
+// Only the overview comes with the first load.
+const ContainerPage = lazy(() => import("./pages/container"), "ContainerPage");
+const Containers = lazy(() => import("./pages/container"), "Containers");
+const Jobs = lazy(() => import("./pages/jobs"), "Jobs");
+const AllEvents = lazy(() => import("./pages/lists"), "AllEvents");
+const Images = lazy(() => import("./pages/lists"), "Images");
+const Networks = lazy(() => import("./pages/lists"), "Networks");
+const Secrets = lazy(() => import("./pages/lists"), "Secrets");
+const Machine = lazy(() => import("./pages/node"), "Machine");
+const NodePage = lazy(() => import("./pages/node"), "NodePage");
+const Nodes = lazy(() => import("./pages/node"), "Nodes");
+const Routes = lazy(() => import("./pages/routes"), "Routes");
+const ServicePage = lazy(() => import("./pages/service"), "ServicePage");
+const Services = lazy(() => import("./pages/service"), "Services");
+const StackPage = lazy(() => import("./pages/stack"), "StackPage");
+const Stacks = lazy(() => import("./pages/stack"), "Stacks");
+const NewStack = lazy(() => import("./pages/stack-file"), "NewStack");
+const TaskPage = lazy(() => import("./pages/task"), "TaskPage");
+const LocalVolumes = lazy(() => import("./pages/volumes"), "LocalVolumes");
+const Volumes = lazy(() => import("./pages/volumes"), "Volumes");
 
 export interface Section {
   /** The first part of the address. */
