@@ -111,7 +111,7 @@ export async function request<T>(method: string, path: string, options: Options 
 export const docker = <T = void>(method: string, path: string, options?: Options) =>
   request<T>(method, `/api/v1.51${path}`, options);
 
-type Method = "get" | "post" | "delete";
+type Method = "get" | "post" | "put" | "delete";
 type Unprefixed<P> = P extends `/shoal/v1${infer Rest}` ? Rest : never;
 export type Route = Unprefixed<keyof paths>;
 type Operation<M extends Method, R extends Route> = paths[`/shoal/v1${R}`][M];

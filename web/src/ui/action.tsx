@@ -13,12 +13,23 @@ import { Command, Prose } from "./text";
 
 const TOAST_MS = 6000;
 
-interface Field {
+export interface Field {
   label: string;
-  type?: "number" | "checkbox";
+  /** `lines` is a text of several lines. */
+  type?: "number" | "checkbox" | "password" | "lines";
+  /** Makes it a choice: each value with its text. The first is chosen unless there is `initial`. */
+  options?: Record<string, string>;
+  /** A sentence below the field, such as an example. */
+  hint?: string;
   initial?: string;
   optional?: boolean;
   max?: number;
+}
+
+/** What an action has made and nobody can look up later, such as a token. The dialog stays to show it. */
+export interface Handover {
+  text: string;
+  value: string;
 }
 
 /** `Key` names the fields. A checkbox has the value `on`, or the empty one. */
@@ -30,6 +41,8 @@ export interface Action<Key extends string = never> {
   /** Only who has this right gets the button. */
   needs: Right;
   text?: string;
+  /** The stack whose file defines what is changed. The dialog then says that the change will not last. */
+  definedBy?: string | null;
   /** It destroys something, or interrupts what runs. */
   danger?: boolean;
   fields?: Record<Key, Field>;
@@ -37,7 +50,7 @@ export interface Action<Key extends string = never> {
   command(values: Record<Key, string>): (string | false)[];
   preview?(values: Record<Key, string>): Children;
   /** May return what to tell the user. */
-  run(values: Record<Key, string>): Promise<string | void>;
+  run(values: Record<Key, string>): Promise<string | Handover | void>;
 }
 
 const asked = new Observable<Action<string> | undefined>(undefined);
@@ -91,13 +104,16 @@ function tell(text: string) {
   setTimeout(() => toast.value === told && toast.set(undefined), TOAST_MS + 30 * text.length);
 }
 
+const initialValue = ({ initial, options = {} }: Field) => initial ?? Object.keys(options)[0] ?? "";
+
 function Dialog({ action }: { action: Action<string> }) {
   const fields = Object.entries(action.fields ?? {});
   const [values, setValues] = useState(
-    Object.fromEntries(fields.map(([key, field]) => [key, field.initial ?? ""])),
+    Object.fromEntries(fields.map(([key, field]) => [key, initialValue(field)])),
   );
   const settled = useSettled(values);
   const [outcome, setOutcome] = useState<Error | "running">();
+  const [handover, setHandover] = useState<Handover>();
   const title = `${action.verb} ${action.object}`;
   const close = () => asked.value === action && asked.set(undefined);
 
@@ -105,21 +121,28 @@ function Dialog({ action }: { action: Action<string> }) {
     event.preventDefault();
     setOutcome("running");
     try {
-      tell(
-        (await action.run(values)) || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`,
-      );
-      close();
+      const result = await action.run(values);
+      if (typeof result === "object") setHandover(result);
+      else {
+        tell(result || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`);
+        close();
+      }
     } catch (error) {
       setOutcome(error as Error);
     }
     actionsDone.set(actionsDone.value + 1);
   };
+  if (handover) return <HandedOver {...handover} title={title} onClose={close} />;
   const words = action.command(values).filter((it): it is string => !!it);
   return (
     <Modal label={title} onClose={close}>
       <form class="flow" onSubmit={(event) => void submit(event)}>
         <h2>{title}</h2>
-        {action.text && <p>{action.text}</p>}
+        {action.text && (
+          <p>
+            <Prose text={action.text} />
+          </p>
+        )}
         {fields.map(([key, field]) => (
           <Input
             field={field}
@@ -128,6 +151,12 @@ function Dialog({ action }: { action: Action<string> }) {
           />
         ))}
         {action.preview?.(settled)}
+        {action.definedBy && (
+          <Note tone="warn">
+            The next deployment of <code>{action.definedBy}</code> undoes this. To keep it, make the
+            same change in the stack's file.
+          </Note>
+        )}
         <Command line={`shoal ${shellWords(words)}`} />
         <footer class="row">
           {outcome instanceof Error && <Failure error={outcome} />}
@@ -147,7 +176,30 @@ function Dialog({ action }: { action: Action<string> }) {
   );
 }
 
-function Input(props: { field: Field; value: string; onInput(value: string): void }) {
+const HandedOver = (props: Handover & { title: string; onClose(): void }) => (
+  <Modal label={props.title} onClose={props.onClose}>
+    <div class="flow">
+      <h2>{props.title}</h2>
+      <p>
+        <Prose text={props.text} />
+      </p>
+      <Command line={props.value} />
+      <footer class="row">
+        <button type="button" class="primary" autofocus onClick={props.onClose}>
+          Done
+        </button>
+      </footer>
+    </div>
+  </Modal>
+);
+
+interface InputProps {
+  field: Field;
+  value: string;
+  onInput(value: string): void;
+}
+
+function Input(props: InputProps) {
   const { field, value, onInput } = props;
   if (field.type === "checkbox") {
     return (
@@ -158,18 +210,46 @@ function Input(props: { field: Field; value: string; onInput(value: string): voi
     );
   }
   return (
-    <label class="field">
-      {field.label}
-      <input
-        type={field.type as "number"}
-        min={0}
-        max={field.max}
-        value={value}
-        required={!field.optional}
-        spellcheck={false}
-        onFocus={(event) => event.currentTarget.select()}
-        onInput={(event) => onInput(event.currentTarget.value)}
-      />
-    </label>
+    <div class="field">
+      <label class="field">
+        {field.label}
+        <Control {...props} />
+      </label>
+      {field.hint && (
+        <span class="muted">
+          <Prose text={field.hint} />
+        </span>
+      )}
+    </div>
+  );
+}
+
+function Control({ field, value, onInput }: InputProps) {
+  const common = {
+    value,
+    "aria-label": field.label,
+    required: !field.optional,
+    onInput: (event: { currentTarget: { value: string } }) => onInput(event.currentTarget.value),
+  };
+  if (field.options) {
+    return (
+      <select {...common} required={false}>
+        {Object.entries(field.options).map(([key, text]) => (
+          <option value={key}>{text}</option>
+        ))}
+      </select>
+    );
+  }
+  if (field.type === "lines") return <textarea {...common} rows={5} spellcheck={false} />;
+  return (
+    <input
+      {...common}
+      type={field.type as "number"}
+      min={0}
+      max={field.max}
+      spellcheck={false}
+      autocomplete={field.type === "password" ? "new-password" : "off"}
+      onFocus={(event) => event.currentTarget.select()}
+    />
   );
 }
