@@ -19,6 +19,15 @@ fn root_the_dashboard_does_its_ten_jobs_and_outlives_a_worker_and_the_leader() {
 }
 
 #[test]
+fn root_the_dashboard_looks_after_applications() {
+    with_hosts(1, 2, QUICK_SAMPLES, async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(3).await;
+        play(test, "dashboard applications", &[]).await;
+    });
+}
+
+#[test]
 fn root_the_dashboard_serves_a_single_engine_and_a_reader() {
     with_hosts(1, 0, QUICK_SAMPLES, async |test| play(test, "dashboard engine", &[]).await);
 }

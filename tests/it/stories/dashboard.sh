@@ -13,6 +13,9 @@ cluster() {
         'test -e /marks/once || { touch /marks/once; echo last words; exit 3; }; echo well again; exec sleep 9999'
 }
 
+# Each part of that test deploys what it needs.
+applications() { echo RESTIC_PASSWORD=never-on-the-page | shoal secret create backup -; }
+
 engine() {
     # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
     shoal run -d --name app --stop-signal KILL --label "note=$HOSTILE" -e PASSWORD=hidden-at-first -v data:/data busybox \

@@ -1,0 +1,5 @@
+import type { Dashboard } from "../harness";
+
+export async function volumes(ui: Dashboard) {
+  await ui.visit("Overview");
+}
