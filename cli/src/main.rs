@@ -3,6 +3,8 @@
 mod allocator;
 mod daemon;
 #[cfg(test)]
+mod guides;
+#[cfg(test)]
 mod reference;
 
 use shoal_client::PageFiles;
