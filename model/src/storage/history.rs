@@ -4,6 +4,7 @@
 //! and any time into it. So a restore compares the repository's list with this record.
 
 use super::listed::ListedBackup;
+use crate::codec::Added;
 use crate::{Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,9 @@ pub struct KnownBackup {
     pub snapshot: String,
     /// Its data is not newer than this, by the leader's clock.
     pub at: Timestamp,
+    /// The size of its files, as the node that made it has reported. Before restic 0.17 a repository does not list that.
+    #[serde(default, with = "Added::<9, 870>")]
+    pub size_bytes: Option<u64>,
 }
 
 /// The backup from which a volume has begun.
@@ -70,7 +74,11 @@ pub struct Judged<'a> {
 impl KnownBackup {
     /// Shortens the id of the snapshot.
     pub fn new(snapshot: &str, at: Timestamp) -> Self {
-        Self { snapshot: snapshot.chars().take(SNAPSHOT_DIGITS_MAX).collect(), at }
+        Self {
+            snapshot: snapshot.chars().take(SNAPSHOT_DIGITS_MAX).collect(),
+            at,
+            size_bytes: None,
+        }
     }
 
     /// Whether it is the snapshot with this whole id.
@@ -82,7 +90,8 @@ impl KnownBackup {
 impl BackupHistory {
     /// Appends a backup, unless it is there already.
     pub fn add(&mut self, backup: KnownBackup) {
-        if self.known.contains(&backup) {
+        if self.known.iter().any(|known| known.snapshot == backup.snapshot && known.at == backup.at)
+        {
             return;
         }
         self.known.push(backup);

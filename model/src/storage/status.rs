@@ -2,7 +2,7 @@
 
 use super::checks::Checks;
 use super::found::{Doubt, LocalData};
-use super::history::BackupHistory;
+use super::history::{BackupHistory, KnownBackup};
 use super::policy::Repository;
 use super::rehearsal::Rehearsals;
 use crate::codec::{Added, Setting};
@@ -240,6 +240,13 @@ pub struct MadeBackup {
     /// Why it is not of one instant with the backups of the other volumes of its group, although their settings allow that.
     #[serde(default, with = "Added::<9, 29>")]
     pub split: Option<String>,
+}
+
+impl From<&BackupRecord> for KnownBackup {
+    fn from(record: &BackupRecord) -> Self {
+        let size_bytes = Some(record.made.size_bytes);
+        Self { size_bytes, ..Self::new(&record.made.snapshot, record.at) }
+    }
 }
 
 impl MadeBackup {

@@ -217,7 +217,7 @@ impl Volume {
         let mut history = self.status.history.clone();
         if let Some(last) = &self.status.backups.last_success {
             history.is_partial |= history.known.is_empty();
-            history.add(history::KnownBackup::new(&last.made.snapshot, last.at));
+            history.add(last.into());
         }
         history
     }

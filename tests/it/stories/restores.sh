@@ -53,6 +53,8 @@ choice() {
     has '"code":"choice_needed"' curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' \
         -H 'Content-Type: application/json' -d "{\"ID\": \"$stranger\", \"Volume\": \"db\"}" http://shoal/shoal/v1/restores
     is 'known unrecorded known foreign unrecorded' shoal volume backups db --format '{{.Standing}}'
+    # The cluster has the sizes of the backups that it has seen being made, and of no others.
+    is 'sized - sized - -' shoal volume backups db --format '{{if eq .Size "-"}}-{{else}}sized{{end}}'
     is 2 volume db '{{.Epoch}}'
     # On a terminal the command asks.
     echo "$staging" | script -qec "$SHOAL --host $DOCKER_HOST volume restore db" /dev/null

@@ -151,6 +151,12 @@ pub struct Volume {
     /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to what its size needs.
     #[serde(default)]
     pub shortages: Vec<String>,
+    /// The stack that it belongs to.
+    #[serde(default)]
+    pub stack: Option<String>,
+    /// The settings that its services declare, as with `x-backup`. They replace those in `Policy` only when they change.
+    #[serde(default)]
+    pub declared: VolumePolicy,
 }
 
 /// Whether a volume's holder answers. `silent` means that it does not, and does not count as down yet.
@@ -395,6 +401,8 @@ objects! {
         with: Vec<String>,
         /// All backups with the same text here are of one instant.
         instant: Option<String>,
+        /// The size of its files. Null unless the cluster has seen it being made.
+        size_bytes: Option<u64>,
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn record(inputs: &Inputs<'_>, stored: &Volume, volume: &mut Volume) 
         };
     }
     if let Some(last) = &volume.status.backups.last_success {
-        history.add(KnownBackup::new(&last.made.snapshot, last.at));
+        history.add(last.into());
     }
     volume.status.history = history;
 }

@@ -64,13 +64,6 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         age_ms: it.as_of.map(|as_of| millis(now.since(as_of))),
         problem: it.problem.clone(),
     };
-    let former = |it: &FormerData| wire::FormerData {
-        node_id: it.node_id.to_string(),
-        node: name(it.node_id),
-        epoch: it.epoch,
-        kept: it.fate == Fate::Keep,
-        name: it.aside_as.clone(),
-    };
     let status = &volume.status;
     let rehearsals = &status.rehearsals;
     let obstacle = status.failover_verdict.clone().and_then(Result::err);
@@ -118,12 +111,24 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
             .as_ref()
             .map(|it| write_operation(&volume, it, name(it.target))),
         last_operation: status.last_operation.as_ref().map(write_outcome),
-        former: status.former.iter().map(former).collect(),
+        former: status.former.iter().map(|it| write_former(it, name(it.node_id))).collect(),
         together: status.together.iter().map(ToString::to_string).collect(),
+        stack: volume.stack().map(str::to_owned),
+        declared: write_policy(&volume.declared),
         name: volume.name,
         driver: volume.driver,
         labels: volume.labels,
         options: volume.options,
+    }
+}
+
+fn write_former(former: &FormerData, node: String) -> wire::FormerData {
+    wire::FormerData {
+        node_id: former.node_id.to_string(),
+        node,
+        epoch: former.epoch,
+        kept: former.fate == Fate::Keep,
+        name: former.aside_as.clone(),
     }
 }
 

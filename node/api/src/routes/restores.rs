@@ -249,23 +249,29 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
         listed.retain(|backup| backup.volume_id.is_none_or(|maker| !others.contains(&maker)));
     }
     let mut standings = vec![Standing::Foreign; listed.len()];
+    let mut sizes = vec![None; listed.len()];
     for volume in volumes {
         let named = listed.iter().enumerate().filter(|(_, backup)| backup.volume == volume.name);
         let (indexes, named): (Vec<usize>, Vec<&ListedBackup>) = named.unzip();
-        for (index, entry) in
-            indexes.into_iter().zip(volume.backup_history().judge(volume.id, &named))
-        {
+        let history = volume.backup_history();
+        for (index, entry) in indexes.into_iter().zip(history.judge(volume.id, &named)) {
             standings[index] = standings[index].min(entry.standing);
+            let known = entry.index.and_then(|place| history.known.get(place));
+            sizes[index] = sizes[index].or(known.and_then(|known| known.size_bytes));
         }
     }
     Ok(listed
         .into_iter()
-        .zip(standings)
-        .map(|(backup, standing)| write_listed(backup, standing))
+        .zip(standings.into_iter().zip(sizes))
+        .map(|(backup, (standing, size_bytes))| write_listed(backup, standing, size_bytes))
         .collect())
 }
 
-fn write_listed(backup: ListedBackup, standing: Standing) -> volume::ListedBackup {
+fn write_listed(
+    backup: ListedBackup,
+    standing: Standing,
+    size_bytes: Option<u64>,
+) -> volume::ListedBackup {
     volume::ListedBackup {
         snapshot: backup.snapshot,
         at: time::rfc3339(backup.at),
@@ -280,6 +286,7 @@ fn write_listed(backup: ListedBackup, standing: Standing) -> volume::ListedBacku
         },
         with: backup.with,
         instant: backup.instant.map(|id| id.to_string()),
+        size_bytes,
     }
 }
 

@@ -32,6 +32,7 @@ const COLUMNS: &[Column] = &[
     ("VOLUME", "Volume"),
     ("TIME", "Time"),
     ("AGE", "Age"),
+    ("SIZE", "Size"),
     ("HOST", "Host"),
     ("STANDING", "Standing"),
 ];
@@ -57,6 +58,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
             "Volume": it.volume,
             "Time": volumes::local(&it.at),
             "Age": human::parse(&it.at).map(|at| volumes::age(now.since(at).as_secs())),
+            "Size": it.size_bytes.map_or_else(|| "-".to_owned(), volumes::size),
             "Host": it.host,
             // A manager of 0.1.0 does not say what it knows about a backup.
             "Standing": if is_old { String::new() } else { word(&it.standing) },
