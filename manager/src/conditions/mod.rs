@@ -13,6 +13,7 @@ mod floating;
 mod inputs;
 mod jobs;
 pub(crate) mod lost_quorum;
+mod meaning;
 mod outages;
 mod ports;
 mod records;
@@ -25,6 +26,7 @@ mod services;
 mod volumes;
 
 pub(crate) use inputs::{Finding, Inputs, Memory};
+pub use meaning::meaning;
 pub(crate) use ports::is_reported_closed;
 pub use replicas::{Replicas, replicas};
 

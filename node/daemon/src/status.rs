@@ -8,7 +8,7 @@ use shoal_api::LocalState;
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{ContainerInfo, ContainerStatus, EngineHandle, ListFilter, Owner};
 use shoal_manager::ManagerHandle;
-use shoal_manager::conditions::replicas;
+use shoal_manager::conditions::{meaning, replicas};
 use shoal_manager::rules::access::censor;
 use shoal_model::access::{Access, Role};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
@@ -249,6 +249,7 @@ fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
         key: condition.key(),
         reason: condition.reason().to_owned(),
         quote: condition.quote().reveal().to_owned(),
+        meaning: meaning(&condition).to_owned(),
         kind: condition.kind.as_str().to_owned(),
         severity: condition.severity.as_str().parse().unwrap_or_default(),
         subject: wire::Subject {

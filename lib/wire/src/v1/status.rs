@@ -86,6 +86,8 @@ objects! {
         /// What a task, a node or another program has said about it. It may hold a password, so it is empty on the
         /// read-only socket.
         quote: String,
+        /// What it means for visitors and for data, in whole sentences. It names no object.
+        meaning: String,
         /// The command that helps.
         command: String,
     }

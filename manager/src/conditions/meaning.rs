@@ -1,0 +1,170 @@
+//! What each kind of condition means for visitors and for data.
+//!
+//! The text depends only on the kind, the severity and the kind of subject, so it is never stored, and names no object.
+
+use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
+
+/// One or two whole sentences that say what the condition means for visitors and for data.
+#[expect(clippy::too_many_lines, reason = "it is one table, with a row for each kind")]
+pub const fn meaning(condition: &Condition) -> &'static str {
+    use Severity::{Critical, Notice};
+    match (condition.kind, condition.severity, condition.subject) {
+        (Kind::QuorumLost, ..) => {
+            "Running tasks keep serving, unless they are set to stop when they are cut off. Nothing is deployed, moved or backed up until most managers are back."
+        }
+        (Kind::QuorumFragile, ..) => {
+            "Visitors and data are not affected. If one more manager fails, nothing can be deployed or moved until it is back."
+        }
+        (Kind::NodeDown, Notice, _) => {
+            "This is probably intended. The node runs no tasks, and any volumes on it are out of reach."
+        }
+        (Kind::NodeDown, ..) => {
+            "Its tasks move to other nodes where they fit. Tasks whose volumes are on it wait until you start the machine or replace it, unless those volumes fail over."
+        }
+        (Kind::DiskLow, ..) => {
+            "What runs there keeps running. If the disk fills up, databases on it can no longer write."
+        }
+        (Kind::MemoryLow, ..) => {
+            "Visitors may wait longer, and the kernel may soon kill a program on this machine."
+        }
+        (Kind::MeshPathBroken, ..) => {
+            "Tasks on these nodes can't reach each other, so some requests may fail. Stored data is not affected."
+        }
+        (Kind::ReplicasMissing, Critical, _) => {
+            "The service is down, so visitors and other services that need it get errors."
+        }
+        (Kind::ReplicasMissing, ..) => "The other replicas still serve, but they carry more load.",
+        (Kind::CrashLoop, _, Subject::Container(_)) => {
+            "It is started again after each crash, and serves nobody in between. Its volumes are kept."
+        }
+        (Kind::CrashLoop, Critical, _) => {
+            "No replica stays up, so visitors and other services that need it get errors. Its volumes are kept."
+        }
+        (Kind::CrashLoop, ..) => {
+            "The task is started again after each crash, and the work that it was doing is cut off. Its volumes are kept."
+        }
+        (Kind::OutOfMemory, ..) => {
+            "Its open requests failed, and what it had not yet written was lost. This can happen again until it gets more memory or needs less."
+        }
+        (Kind::UpdateStuck, ..) => {
+            "Replicas that were not updated yet keep the old version, so both versions may be serving visitors."
+        }
+        (Kind::UpdateRolledBack, ..) => {
+            "The release is not live as you deployed it. A rollback does not undo what the new version or a migration has written."
+        }
+        (Kind::JobFailed, ..) => "Its work was not done, or only in part.",
+        (Kind::JobHanging, ..) => {
+            "Its work is not getting done, and later runs may have to wait or be skipped."
+        }
+        (Kind::JobMissed, ..) => "Its work was not done at the scheduled time.",
+        (Kind::CertificateNotRenewed, Critical, _) => {
+            "The certificate has expired or is about to, and browsers then refuse the site."
+        }
+        (Kind::CertificateNotRenewed, ..) => {
+            "Browsers refuse the site whenever it has no valid certificate. One that it already has works until it expires."
+        }
+        (Kind::BackupLate, ..) => {
+            "Visitors are not affected, but no backup has what was written since the last good one."
+        }
+        (Kind::CopyLate, ..) => {
+            "Visitors are not affected, but a failover could lose more recent writes than you planned for, or find no copy."
+        }
+        (Kind::AlertsUndelivered, ..) => {
+            "You may not hear of other problems. The alerts are kept, and sent when the receiver works again."
+        }
+        (Kind::Disconnected, ..) => {
+            "This machine gets no changes from the cluster, which may start its tasks on other nodes."
+        }
+        (Kind::Unhealthy, ..) => "It keeps running, but probably does not serve.",
+        (Kind::AutomationStalled, ..) => {
+            "The service keeps running as it is, but it may not follow its load or get new images."
+        }
+        (Kind::CopiesSplit, ..) => {
+            "Visitors are not affected now. After a failover, the data in these volumes might not fit together."
+        }
+        (Kind::FailoverNotArmed, ..) => {
+            "Visitors are not affected now. If the volume's node fails, its service stays down until somebody acts."
+        }
+        (Kind::WritesSetAside, ..) => {
+            "The service goes on without those writes. They are set aside on the old node, and not deleted."
+        }
+        (Kind::RehearsalFailed, ..) => {
+            "Visitors are not affected, but nothing proves that the latest backup can be restored."
+        }
+        (Kind::VolumeRoomLow, ..) => {
+            "If the room runs out, writes to the volume or to its standby copy fail."
+        }
+        (Kind::VolumeInDoubt, Critical, _) => {
+            "The service may be down until you choose which data counts. No data is deleted meanwhile."
+        }
+        (Kind::VolumeInDoubt, ..) => {
+            "A disk may have newer data than the cluster knows of. No data is deleted meanwhile."
+        }
+        (Kind::RepositoryDamaged, ..) => {
+            "The live data is not affected, but a restore from this repository may fail."
+        }
+        (Kind::RepositoryUnchecked, ..) => {
+            "The live data is not affected, but damage to the backups would go unnoticed."
+        }
+        (Kind::BackupTooSmall, ..) => {
+            "The volume may have lost data, or the service writes somewhere else. A restore of this backup would bring little back."
+        }
+        (Kind::BackupSplit, ..) => {
+            "Visitors are not affected. After a restore, the data in these volumes might not fit together."
+        }
+        (Kind::BackupPauseLong, ..) => {
+            "Visitors wait during each pause, and the pause grows with the data."
+        }
+        (Kind::NotBackedUp, ..) => {
+            "No backup could bring this data back if it were deleted, or lost with its node."
+        }
+        (Kind::ClusterRehearsalFailed, ..) => {
+            "Visitors are not affected, but nothing proves that the cluster can be restored if all managers are lost."
+        }
+        (Kind::AnonymousVolume, ..) => {
+            "The data at that path is in no backup, and the next task starts without it."
+        }
+        (Kind::SecondWriter, ..) => {
+            "That is fine for shared files, but two database servers on one volume destroy its data."
+        }
+        (Kind::RouteClosed, ..) => "Visitors don't reach the service through these routers.",
+        (Kind::RoutesUnreviewed, Critical, _) => {
+            "Anybody may be able to reach something that was meant to be private."
+        }
+        (Kind::RoutesUnreviewed, ..) => {
+            "Visitors are served as before, and no route is known to be open by mistake."
+        }
+        (Kind::RouteFailing, Critical, _) => {
+            "Most visitors of this route get an error, although its tasks are running."
+        }
+        (Kind::RouteFailing, ..) => "Some visitors get errors, although the tasks are running.",
+        (Kind::RouteUnanswered, ..) => "Visitors get an error, or wait in vain.",
+        (Kind::RoutePortsClosed, Critical, _) => {
+            "Visitors can't reach your routes, even if the services are running."
+        }
+        (Kind::RoutePortsClosed, Notice, _) => {
+            "HTTPS still works. Visitors who type `http://` there are not redirected, and certificates may not be renewed."
+        }
+        (Kind::RoutePortsClosed, ..) => {
+            "Visitors who are sent to these nodes get no answer. The other ingress nodes still serve."
+        }
+        (Kind::FloatingAddressFailing, Critical, _) => {
+            "Visitors who use this address may get no answer."
+        }
+        (Kind::FloatingAddressFailing, ..) => {
+            "The address may not lead visitors to a working node, now or after the next failure of a node."
+        }
+        (Kind::DnsNameTaken, ..) => {
+            "Shoal leaves those records alone, so visitors may be sent to another server, or to a node that is down."
+        }
+        (Kind::DnsRecordsFailing, Critical, _) => {
+            "Some or all visitors are sent to a node that does not serve."
+        }
+        (Kind::DnsRecordsFailing, ..) => {
+            "Visitors may not find a working node, now or after the next failure of a node."
+        }
+        (Kind::AuditFailing, ..) => {
+            "Visitors and data are not affected, but the record of who did what may have gaps."
+        }
+    }
+}
