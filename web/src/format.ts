@@ -53,3 +53,9 @@ export const shellWords = (words: string[]) =>
   words
     .map((it) => (/^[\w@%+=:,./-]+$/.test(it) ? it : `'${printable(it).replaceAll("'", `'\\''`)}'`))
     .join(" ");
+
+/** A share from 0 to 1. One that is tiny but not zero does not read as zero. */
+export const percent = (share: number) =>
+  share > 0 && share < 0.001 ? "< 0.1 %" : `${Number((100 * share).toFixed(1))} %`;
+
+export const latency = (ms: number) => (ms < 1000 ? `${digits(ms)} ms` : `${digits(ms / 1000)} s`);

@@ -1,13 +1,13 @@
 // What something has used, for up to a day.
 
-import { useMemo, useState } from "preact/hooks";
 import { ApiError, type Call, v1, type V1 } from "../api/client";
+import type { Resources } from "../api/docker";
 import { bytes } from "../format";
 import { useLoad } from "../state/load";
-import { Chart, type Line, LINES_MAX } from "../ui/chart";
-import { Card, Choice, Empty, Loaded, Partial } from "../ui/layout";
+import { Chart, type Line, LINES_MAX, type Mark } from "../ui/chart";
+import { Card, Empty, Loaded, Partial } from "../ui/layout";
+import { firstStep, SpanChoice, useSpan } from "./span";
 
-const SPANS = { "15 min": 900, "1 h": 3600, "6 h": 21_600, "24 h": 86_400 };
 /** Nodes take a sample this often. */
 const SAMPLE_MS = 10_000;
 
@@ -29,20 +29,19 @@ export function useUsage(query: Query, isAllowed = true) {
 export const latest = (series: V1["UsageSeries"] | undefined, measure: Measure) =>
   series?.[measure].findLast((it) => it != null) ?? undefined;
 
-/** `of` chooses a node, a stack, a service, a task or a container. Empty, it is all machines. */
-export function Usage({ of }: { of: Query }) {
-  const [span, setSpan] = useState<keyof typeof SPANS>("1 h");
-  const usage = useUsage({ ...of, seconds: SPANS[span], points: 360 });
-  const byPart = !of?.node;
-  // The page renders with each change in the cluster, and the canvases need not.
-  const charts = useMemo(
-    () => usage.data && <Charts history={usage.data} byPart={byPart} />,
-    [usage.data, byPart],
-  );
-  const spans = Object.keys(SPANS) as (keyof typeof SPANS)[];
-  const aside = <Choice label="Time span" options={spans} value={span} onChange={setSpan} />;
+interface Props {
+  /** Chooses a node, a stack, a service, a task or a container. Empty, it is all machines. */
+  of: Query;
+  /** Releases, for example. */
+  marks?: Mark[];
+  /** What each task may use. */
+  limits?: Resources;
+}
+
+export function Usage(props: Props) {
+  const usage = useUsage({ ...props.of, seconds: useSpan(), points: 360 });
   return (
-    <Card title="Usage" aside={aside}>
+    <Card title="Usage" aside={<SpanChoice />}>
       <Loaded from={usage}>
         {(history) => (
           <>
@@ -50,7 +49,7 @@ export function Usage({ of }: { of: Query }) {
             {latest(history.Total, "MemoryBytes") === undefined ? (
               <Empty icon="events" title="Nothing was recorded in this time" />
             ) : (
-              charts
+              <Charts {...props} history={history} />
             )}
           </>
         )}
@@ -60,28 +59,47 @@ export function Usage({ of }: { of: Query }) {
 }
 
 /** A node's parts are its containers, which do not add up to the machine, so it shows its total. */
-function Charts({ history, byPart }: { history: V1["UsageHistory"]; byPart: boolean }) {
+function Charts({ history, of, marks, limits }: Props & { history: V1["UsageHistory"] }) {
   const { Times, Total, Parts } = history;
-  // What has begun lately fills the chart, instead of being a dot at its edge.
-  const first = Math.min(
-    Total.MemoryBytes.findIndex((it) => it != null),
-    Math.max(0, Times.length - 20),
-  );
+  const first = firstStep(Total.MemoryBytes.map((it) => it != null));
   const line = (name: string, measure: Measure, series = Total): Line => ({
     name,
     values: series[measure].slice(first),
   });
-  const parts = (measure: Measure) =>
-    byPart && Parts.length > 1 && Parts.length <= LINES_MAX
-      ? Parts.map((it) => line(it.Name, measure, it))
-      : [line("Used", measure)];
-  const times = Times.slice(first);
-  const rate = { times, binary: true, format: (value: number) => `${bytes(value)}/s` };
+  const busiest = (measure: Measure): Line => ({
+    name: "Busiest task",
+    values: Times.map((_, step) => {
+      const values = Parts.map((it) => it[measure][step]).filter((it) => it != null);
+      return values.length ? Math.max(...values) : null;
+    }).slice(first),
+  });
+  const parts = (measure: Measure, limit?: number) => {
+    if (of?.node || Parts.length <= 1) return [line("Used", measure)];
+    if (Parts.length <= LINES_MAX) return Parts.map((it) => line(it.Name, measure, it));
+    // A limit holds for each task, so the sum of all can't be compared with it.
+    return [limit ? busiest(measure) : line("Used", measure)];
+  };
+  const common = { times: Times.slice(first), marks };
+  const rate = { ...common, binary: true, format: (value: number) => `${bytes(value)}/s` };
   const cores = (milli: number) => `${Number((milli / 10).toPrecision(3))} %`;
+  const { NanoCPUs = 0, MemoryBytes } = limits ?? {};
   return (
     <div class="charts">
-      <Chart title="CPU, of one core" times={times} lines={parts("MilliCPUs")} format={cores} />
-      <Chart title="Memory" times={times} lines={parts("MemoryBytes")} format={bytes} binary />
+      <Chart
+        {...common}
+        title="CPU, of one core"
+        lines={parts("MilliCPUs", NanoCPUs)}
+        limit={NanoCPUs / 1e6}
+        format={cores}
+      />
+      <Chart
+        {...common}
+        title="Memory"
+        lines={parts("MemoryBytes", MemoryBytes)}
+        limit={MemoryBytes}
+        format={bytes}
+        binary
+      />
       <Chart
         title="Network"
         lines={[line("Received", "ReceivedBytesPerSecond"), line("Sent", "SentBytesPerSecond")]}

@@ -1,5 +1,6 @@
 // A chart of lines over time.
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { clock } from "../format";
@@ -9,24 +10,40 @@ import { dark } from "../state/theme";
 const COLOURS = ["#1b95bd", "#8b6fe0", "#d465a8", "#7a8ca3", "#4a6ee8", "#a88562"];
 export const LINES_MAX = COLOURS.length;
 const HEIGHT_PX = 150;
+/** A limit that is further above the lines than this would press them flat, and is only named. */
+const LIMIT_FACTOR_MAX = 20;
 
 export interface Line {
   name: string;
   values: (number | null)[];
 }
 
+/** A moment, such as a release. It is drawn as a vertical line. */
+export interface Mark {
+  /** In seconds since 1970. */
+  time: number;
+  label: string;
+}
+
 interface Props {
   title: string;
+  /** Stands beside the title, such as a sum. */
+  summary?: ComponentChildren;
   /** In seconds since 1970. */
   times: number[];
   lines: Line[];
   format(value: number): string;
   /** The axis has steps that are round in units of 1024. */
   binary?: boolean;
+  marks?: Mark[];
+  /** The value that no line can exceed. It is drawn as a horizontal line. */
+  limit?: number;
 }
 
 export function Chart(props: Props) {
-  const { title, times, lines, format } = props;
+  const { title, summary, times, lines, format, marks = [], limit } = props;
+  const latest = useRef(props);
+  latest.current = props;
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   const [pointed, setPointed] = useState<number | null | undefined>(null);
@@ -37,7 +54,10 @@ export function Chart(props: Props) {
   useEffect(() => {
     const element = box.current!;
     const size = () => ({ width: element.clientWidth, height: HEIGHT_PX });
-    const hooks = { setCursor: [(it: uPlot) => setPointed(it.cursor.idx)] };
+    const hooks = {
+      setCursor: [(it: uPlot) => setPointed(it.cursor.idx)],
+      draw: [(it: uPlot) => annotate(it, latest.current, getComputedStyle(element))],
+    };
     const made = new uPlot({ ...size(), ...options(props, element), hooks }, data, element);
     const observer = new ResizeObserver(() => made.setSize(size()));
     observer.observe(element);
@@ -46,10 +66,13 @@ export function Chart(props: Props) {
       observer.disconnect();
       made.destroy();
     };
-    // eslint-disable-next-line react-hooks/exhaustive-deps -- Only other colours or lines need a new plot.
-  }, [isDark, names]);
-  // eslint-disable-next-line react-hooks/exhaustive-deps -- `data` is a new array in each render, and new values come with new times.
-  useEffect(() => plot.current?.setData(data), [times]);
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- Only other colours, lines or limits need a new plot.
+  }, [isDark, names, limit]);
+  // The page renders with each change in the cluster, and the canvas need not.
+  const content = JSON.stringify([data, marks]);
+  // eslint-disable-next-line react-hooks/exhaustive-deps -- `data` is a new array in each render.
+  useEffect(() => plot.current?.setData(data), [content]);
+  const marked = marks.filter((it) => it.time >= (times[0] ?? 0)).map((it) => it.label);
 
   const shown = ({ values }: Line) =>
     pointed == null ? values.slice(-3).findLast((it) => it != null) : values[pointed];
@@ -57,7 +80,7 @@ export function Chart(props: Props) {
     <figure class="chart">
       <figcaption>
         <h3>{title}</h3>
-        {pointed != null && <span class="muted">{clock(1000 * (times[pointed] ?? 0))}</span>}
+        <span class="muted">{pointed == null ? summary : clock(1000 * (times[pointed] ?? 0))}</span>
       </figcaption>
       <div ref={box} style={{ height: `${HEIGHT_PX}px` }} aria-hidden="true" />
       <ul>
@@ -69,25 +92,70 @@ export function Chart(props: Props) {
             </li>
           );
         })}
+        {!!limit && (
+          <li class="limit">
+            Limit <b>{format(limit)}</b>
+          </li>
+        )}
       </ul>
+      {marked.length > 0 && <p class="unseen">Marked: {marked.join(", ")}</p>}
     </figure>
   );
 }
 
-function options({ lines, format, binary }: Props, element: HTMLElement) {
+/** Draws the marks and the limit as dashed lines. */
+function annotate(plot: uPlot, { marks = [], limit }: Props, style: CSSStyleDeclaration) {
+  const { ctx: canvas, bbox } = plot;
+  const [right, bottom, px] = [bbox.left + bbox.width, bbox.top + bbox.height, uPlot.pxRatio];
+  canvas.save();
+  canvas.strokeStyle = canvas.fillStyle = style.color;
+  canvas.lineWidth = px;
+  canvas.font = `${10 * px}px ${style.fontFamily}`;
+  [canvas.textAlign, canvas.textBaseline] = ["center", "bottom"];
+  canvas.setLineDash([3 * px, 3 * px]);
+  canvas.beginPath();
+  // Where labels would overlap, the newest one is written.
+  let freeUpTo = Infinity;
+  for (const { time, label } of marks.toSorted((a, b) => b.time - a.time)) {
+    const x = Math.min(plot.valToPos(time, "x", true), right);
+    if (x < bbox.left) break;
+    canvas.moveTo(x, bbox.top);
+    canvas.lineTo(x, bottom);
+    const half = canvas.measureText(label).width / 2 + 2 * px;
+    if (x + half > freeUpTo) continue;
+    canvas.fillText(label, x, bbox.top - px);
+    freeUpTo = x - half;
+  }
+  const y = limit ? plot.valToPos(limit, "y", true) : -1;
+  if (y >= bbox.top) {
+    canvas.moveTo(bbox.left, y);
+    canvas.lineTo(right, y);
+  }
+  canvas.stroke();
+  canvas.restore();
+}
+
+/** The values without a neighbour. No line would show them. */
+const lonely = (values: ArrayLike<number | null | undefined> = []) =>
+  Array.from(values, (_, index) => index).filter(
+    (index) => values[index] != null && values[index - 1] == null && values[index + 1] == null,
+  );
+
+function options({ lines, format, binary, limit = 0 }: Props, element: HTMLElement) {
+  const top = (max: number) => Math.max(max, limit <= LIMIT_FACTOR_MAX * max ? limit : 0);
   const { color, borderColor, fontFamily } = getComputedStyle(element);
   const axis = { stroke: color, font: `11px ${fontFamily}`, ticks: { show: false } };
   const series = lines.map((_, index) => ({
     stroke: COLOURS[index],
     fill: lines.length < 3 ? `${COLOURS[index]}1c` : undefined,
     width: 1.5,
-    points: { show: false },
+    points: { show: false, size: 4, filter: (plot: uPlot) => lonely(plot.data[index + 1]) },
   }));
   return {
     legend: { show: false },
-    padding: [8, 18, 0, 0],
+    padding: [14, 18, 0, 0],
     cursor: { y: false, drag: { x: false }, sync: { key: "usage" } },
-    scales: { y: { range: (_, __, max) => [0, Math.max(1.15 * max, binary ? 1024 : 10)] } },
+    scales: { y: { range: (_, __, max) => [0, Math.max(1.15 * top(max), binary ? 1024 : 10)] } },
     series: [{}, ...series],
     axes: [
       {

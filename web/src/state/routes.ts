@@ -1,0 +1,98 @@
+// Routes and their requests. A page asks once for all of them, and picks those that it shows.
+
+import { v1, type V1 } from "../api/client";
+import { useLoad } from "./load";
+import { type State, state } from "./objects";
+
+const ROUTES_EVERY_MS = 5000;
+/** Nodes record their requests this often. */
+const SAMPLE_MS = 10_000;
+/** The requests of this time count for the present state of a route. */
+const RECENT_SECONDS = 120;
+/** From this share of errors on, the page draws attention to them. */
+export const NOTABLE_ERROR_SHARE = 0.05;
+
+export type Route = V1["RouteStatus"];
+
+export const useRoutes = () =>
+  useLoad("", (signal) => v1("get", "/routes", { signal }), { everyMs: ROUTES_EVERY_MS });
+
+/** The requests of the last `seconds` in `points` steps, of all routes or of one service's. */
+export function useTraffic({ seconds = 3600, points = 60, service = "" } = {}) {
+  const query = { seconds, points, service };
+  const load = (signal: AbortSignal) => v1("get", "/routes/traffic", { query, signal });
+  // A long span makes every node read many samples, and changes slowly.
+  const everyMs = Math.max(SAMPLE_MS, (1000 * seconds) / 360);
+  return useLoad(JSON.stringify(query), load, { everyMs });
+}
+
+export interface Counts {
+  requests: number;
+  /** Answers with a status of 5xx. */
+  errors: number;
+}
+
+/** The requests of several routes or versions together. */
+export interface Traffic extends Counts {
+  /** The 95th percentile of the slowest of them. Percentiles can't be added up. */
+  p95Ms?: number;
+  /** The last two minutes, or the last two steps if those are longer. */
+  recent: Counts;
+  /** One value for each of the answer's `Times`. */
+  steps: { requests: number[]; errors: number[]; p95Ms: (number | null)[] };
+}
+
+const total = (values: number[]) => values.reduce((sum, it) => sum + it, 0);
+
+function slowest(values: (number | null | undefined)[]) {
+  const known = values.filter((it) => it != null);
+  return known.length ? Math.max(...known) : null;
+}
+
+/** Adds up the series that `keep` chooses, such as `(it) => it.Service === name`. */
+export function sumTraffic(
+  answer: V1["RouteTraffic"] | undefined,
+  keep: (series: V1["TrafficSeries"]) => boolean = () => true,
+): Traffic {
+  const { Series = [], Times = [], StepSeconds = 1 } = answer ?? {};
+  const series = Series.filter(keep);
+  const added = (measure: "Requests" | "Errors") =>
+    Times.map((_, step) => total(series.map((it) => it[measure][step] ?? 0)));
+  const [requests, errors] = [added("Requests"), added("Errors")];
+  const p95Ms = Times.map((_, step) => slowest(series.map((it) => it.P95Ms[step])));
+  // The last step has only just begun.
+  const recentSteps = Math.max(2, Math.ceil(RECENT_SECONDS / StepSeconds));
+  return {
+    requests: total(requests),
+    errors: total(errors),
+    p95Ms: slowest(series.map((it) => (it.Total.Requests ? it.Total.P95Ms : null))) ?? undefined,
+    recent: {
+      requests: total(requests.slice(-recentSteps)),
+      errors: total(errors.slice(-recentSteps)),
+    },
+    steps: { requests, errors, p95Ms },
+  };
+}
+
+/** From 0 to 1. */
+export const errorShare = ({ requests, errors }: Counts) => (requests ? errors / requests : 0);
+
+/** What a visitor of the route meets. `traffic` is an answer of `useTraffic`. */
+export function routeState(route: Route, traffic?: V1["RouteTraffic"]): State {
+  const { recent } = sumTraffic(traffic, (it) => it.Route === route.Name);
+  if (route.Closed) return state("bad", "closed");
+  if (!route.ReadyTasks && !route.Spec.Redirect) return state("bad", "down");
+  if (route.Problems.length) return state("warn", "impaired");
+  if (errorShare(recent) >= NOTABLE_ERROR_SHARE) return state("warn", "errors");
+  return state("ok", "serving");
+}
+
+/** Only letters, digits and hyphens, so neither a wildcard nor anything that changes a URL's meaning. */
+const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
+
+/** Where a browser finds the route, if it has one address. Proxies always use the ports 80 and 443. */
+export function routeUrl({ Host, Path = "", TLS }: V1["Route"]): string | undefined {
+  if (!HOST_NAME.test(Host) || !/^(\/|$)/.test(Path)) return undefined;
+  const path = Path.replace(/[^\w/%.~!$&'()*+,;=:@-]/gu, encodeURIComponent);
+  return `${TLS === "off" ? "http" : "https"}://${Host}${path || "/"}`;
+}
