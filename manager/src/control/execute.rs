@@ -135,6 +135,7 @@ impl Context {
             ControlRequest::SteerService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetProgress(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListPreviews(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListLockedStacks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStackVersion(it) => it.handle(call).await?.into_frames(),
             ControlRequest::StageStack(it) => it.handle(call).await?.into_frames(),

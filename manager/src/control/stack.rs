@@ -13,10 +13,10 @@ use crate::rules::{Effect, Failure, access, preview, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListPreviews, PromoteStack,
-    RemoveStack, RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
+    ListPreviews, PromoteStack, RemoveStack, RollBackStack, StageStack,
 };
-use shoal_model::control::{Deployed, PreviewView, ServiceProgress, StackView};
+use shoal_model::control::{Deployed, LockedStack, PreviewView, ServiceProgress, StackView};
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
 use shoal_model::rpc::ErrorCode;
@@ -67,6 +67,12 @@ impl Handler for ListPreviews {
             stack.expiry.map(|expiry| PreviewView { name: stack.name.clone(), expiry })
         });
         Ok(previews.collect())
+    }
+}
+
+impl Handler for ListLockedStacks {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<LockedStack>, Failure> {
+        Ok(access::locked_stacks(call.state, call.access))
     }
 }
 

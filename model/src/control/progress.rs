@@ -175,6 +175,14 @@ pub struct PreviewView {
     pub expiry: crate::stack::Expiry,
 }
 
+/// A stack that only admins can change or enter, because it has more than a deployer may set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockedStack {
+    pub name: String,
+    /// The first setting that a deployer may not make.
+    pub reason: String,
+}
+
 /// The source of a bind mount, without which a service's tasks can't start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeededBind {

@@ -2,7 +2,7 @@
 
 use super::builds::{BuildPlan, WantedBuild};
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, PreviewView, ServiceProgress, StackView};
+use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::response::Response;
 use super::review::{PlannedChange, Review};
@@ -635,6 +635,8 @@ requests! {
     MayBuild(String) -> ();
     /// The stacks that expire.
     ListPreviews -> Vec<PreviewView>;
+    /// The locked stacks among those in which the caller is a deployer.
+    ListLockedStacks -> Vec<LockedStack>;
 }
 
 impl ControlRequest {

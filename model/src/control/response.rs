@@ -2,7 +2,7 @@
 
 use super::builds::BuildPlan;
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, PreviewView, ServiceProgress, StackView};
+use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackView};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
@@ -101,6 +101,8 @@ pub enum ControlResponse {
     ProviderLogin(crate::access::oidc::ProviderLogin),
     /// Part of a list of previews.
     Previews(Vec<PreviewView>),
+    /// Part of a list of locked stacks.
+    LockedStacks(Vec<LockedStack>),
 }
 
 /// A value that answers a request.
@@ -226,6 +228,7 @@ response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
 response!(Previews(Vec<PreviewView>));
+response!(LockedStacks(Vec<LockedStack>));
 response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));

@@ -137,6 +137,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::ListSecrets(_)
             | Is::FindSecret(_)
             | Is::ListPreviews(_)
+            | Is::ListLockedStacks(_)
             | Is::GetStack(_)
             | Is::GetStackVersion(_)
             | Is::ListCertificates(_)

@@ -46,6 +46,11 @@ pub const PREVIEWS: Endpoint<Vec<Preview>> = Endpoint::new(
     "/previews",
     "Lists the stacks that expire, also those that have no services any more.",
 );
+pub const LOCKED_STACKS: Endpoint<Vec<LockedStack>> = Endpoint::new(
+    Method::Get,
+    "/locked-stacks",
+    "Lists the stacks that only admins can change or enter, among those in which the caller is a deployer or an admin.",
+);
 pub const WATCH_STACK: Endpoint<Lines<StackUpdate>> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/watch",
@@ -250,6 +255,13 @@ objects! {
         expires_at: String,
         /// Its removal has begun.
         removing: bool,
+    }
+
+    /// A stack to which an admin has given more than a deployer may set.
+    pub struct LockedStack {
+        name: String,
+        /// The first setting that a deployer may not make.
+        reason: String,
     }
 
     /// A write to a network, secret or config.

@@ -52,6 +52,13 @@ pub(super) fn frame(
             all.retain(|preview| sight.sees(Some(&preview.name)));
             Frame::Previews(all)
         }
+        Frame::LockedStacks(mut all) => {
+            all.retain(|stack| sight.deploys(Some(&stack.name)));
+            for stack in &mut all {
+                censor.text(&mut stack.reason);
+            }
+            Frame::LockedStacks(all)
+        }
         Frame::Explanation(mut explanation) => {
             censor.explanation(&mut explanation);
             Frame::Explanation(if is_deployer() { explanation } else { explanation.redacted() })
@@ -115,6 +122,7 @@ pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
         Frame::Certificates(all) => all.is_empty(),
         Frame::Allowances(all) => all.is_empty(),
         Frame::Previews(all) => all.is_empty(),
+        Frame::LockedStacks(all) => all.is_empty(),
         _ => false,
     }
 }

@@ -18,8 +18,8 @@ use axum::response::IntoResponse;
 use http::StatusCode;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListPreviews, PromoteStack,
-    RemoveStack, RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
+    ListPreviews, PromoteStack, RemoveStack, RollBackStack, StageStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
@@ -37,6 +37,7 @@ use std::collections::BTreeSet;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&wire::PREVIEWS, Read.viewer(), previews),
+        v1(&wire::LOCKED_STACKS, ReadSensitive.deployer(), locked_stacks),
         // These two have the error texts of tasks, which may quote variables and commands.
         v1(&PROGRESS, ReadSensitive.viewer(), progress),
         v1(&wire::STATUS, ReadSensitive.viewer(), status),
@@ -58,6 +59,11 @@ async fn previews(api: Api, _: V1) -> ApiResult<Vec<wire::Preview>> {
         removing: preview.expiry.is_removing,
     });
     Ok(all.collect())
+}
+
+async fn locked_stacks(api: Api, _: V1) -> ApiResult<Vec<wire::LockedStack>> {
+    let all = ask(&api, ListLockedStacks).await?.into_iter();
+    Ok(all.map(|stack| wire::LockedStack { name: stack.name, reason: stack.reason }).collect())
 }
 
 async fn progress(api: Api, call: V1) -> ApiResult<Progress> {

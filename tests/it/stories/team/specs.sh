@@ -93,7 +93,9 @@ is 'bank_web shop_web' sorted docker service ls --format '{{.Name}}'
 shoal service update -d --no-resolve-image --mount-add "type=bind,source=$PWD/photos,target=/photos,readonly" shop_web
 refused 'only admins can change or enter' dan service exec shop_web true
 refused 'only admins can change or enter' dans_docker service scale -d shop_web=0
+has '"Name":"shop","Reason":' as dan api /shoal/v1/locked-stacks
 shoal stack allow shop --bind "$PWD/photos:ro"
+soon is '[]' as dan api /shoal/v1/locked-stacks
 soon is cat dan service exec shop_web cat /photos/pet
 by_update 'may not read' --mount-add "type=bind,source=$PWD/photos/root,target=/host,readonly"
 by_update 'may not write' --mount-add "type=bind,source=$PWD/photos,target=/host"

@@ -123,6 +123,7 @@ fn reads(stack: Stack) -> Vec<ControlRequest> {
         ask::ListRoutes { host: None }.into(),
         ask::ListCertificates.into(),
         ask::ListPreviews.into(),
+        ask::ListLockedStacks.into(),
         ask::GetStack(stack.name.to_owned()).into(),
     ];
     // By name, by id, by a beginning that is unique, and by one that the ids of both stacks have.

@@ -7,6 +7,7 @@ use super::check::{Check, Occasion};
 use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::access::{Access, Role};
+use shoal_model::control::LockedStack;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Service, Task};
 use std::collections::BTreeSet;
@@ -19,6 +20,20 @@ pub(crate) fn unlocked(state: &State, stack: &str) -> Result<(), Failure> {
     let mut check = Check::on(Occasion::Stored, state, stack);
     add_stack(&mut check);
     verdict(&check)
+}
+
+/// The locked stacks among those that `access` may deploy, each with its first reason.
+pub(crate) fn locked_stacks(state: &State, access: &Access) -> Vec<LockedStack> {
+    let mut names: BTreeSet<&str> = state.stacks().map(|stack| stack.name.as_str()).collect();
+    names.extend(state.services().filter_map(|service| service.stack()));
+    names.retain(|name| access.role_in(Some(*name)) >= Some(Role::Deployer));
+    let locked = |name: &str| {
+        let mut check = Check::on(Occasion::Stored, state, name);
+        add_stack(&mut check);
+        let reason = check.refusals.first()?.clone();
+        Some(LockedStack { name: name.to_owned(), reason })
+    };
+    names.into_iter().filter_map(locked).collect()
 }
 
 /// Checks that deployers may enter a task of the stack. Files can also be copied through the mounts of one that has ended.
