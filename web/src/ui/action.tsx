@@ -2,10 +2,11 @@
 // same, and asks.
 
 import type { ComponentChildren as Children } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { may, type Right, session } from "../api/client";
 import { shellWords } from "../format";
 import { actionsDone, useSettled } from "../state/load";
+import type { Tone } from "../state/objects";
 import { Observable } from "../state/observable";
 import { Failure, Note } from "./layout";
 import { Modal } from "./modal";
@@ -24,13 +25,22 @@ export interface Field {
   initial?: string;
   optional?: boolean;
   max?: number;
+  /** A checkbox that must be ticked. */
+  required?: boolean;
+  /** The field is shown only while this holds. While it is hidden, its value is empty. */
+  when?(values: Record<string, string>): boolean;
 }
 
-/** What an action has made and nobody can look up later, such as a token. The dialog stays to show it. */
+/** An outcome that must not be missed. The dialog stays to show it. */
 export interface Handover {
   text: string;
-  value: string;
+  /** What the action has made and nobody can look up later, such as a token. */
+  value?: string;
+  warnings?: string[];
 }
+
+/** Says what a long action is doing now. */
+export type Report = (step: string) => void;
 
 /** `Key` names the fields. A checkbox has the value `on`, or the empty one. */
 export interface Action<Key extends string = never> {
@@ -50,11 +60,11 @@ export interface Action<Key extends string = never> {
   command(values: Record<Key, string>): (string | false)[];
   preview?(values: Record<Key, string>): Children;
   /** May return what to tell the user. */
-  run(values: Record<Key, string>): Promise<string | Handover | void>;
+  run(values: Record<Key, string>, report: Report): Promise<string | Handover | void>;
 }
 
 const asked = new Observable<Action<string> | undefined>(undefined);
-const toast = new Observable<{ text: string } | undefined>(undefined);
+const toast = new Observable<{ text: string; tone: Tone } | undefined>(undefined);
 
 export const canWrite = (needs: Right) =>
   typeof session.value === "object" && !session.value.ReadOnly && may(needs);
@@ -89,7 +99,7 @@ export function Actions() {
       {action && <Dialog key={`${action.verb} ${action.object}`} action={action} />}
       <div class="toast" aria-live="polite">
         {told && (
-          <Note tone="ok">
+          <Note tone={told.tone}>
             <Prose text={told.text} />
           </Note>
         )}
@@ -98,45 +108,67 @@ export function Actions() {
   );
 }
 
-function tell(text: string) {
-  const told = { text };
+function tell(text: string, tone: Tone = "ok") {
+  const told = { text, tone };
   toast.set(told);
   setTimeout(() => toast.value === told && toast.set(undefined), TOAST_MS + 30 * text.length);
 }
 
 const initialValue = ({ initial, options = {} }: Field) => initial ?? Object.keys(options)[0] ?? "";
 
-function Dialog({ action }: { action: Action<string> }) {
-  const fields = Object.entries(action.fields ?? {});
-  const [values, setValues] = useState(
-    Object.fromEntries(fields.map(([key, field]) => [key, initialValue(field)])),
-  );
-  const settled = useSettled(values);
+/** Runs the action. If its dialog was closed meanwhile, the outcome becomes a toast. */
+function useRun(action: Action<string>) {
   const [outcome, setOutcome] = useState<Error | "running">();
+  const [step, setStep] = useState("");
   const [handover, setHandover] = useState<Handover>();
-  const title = `${action.verb} ${action.object}`;
-  const close = () => asked.value === action && asked.set(undefined);
+  const isOpen = useRef(true);
+  useEffect(() => () => void (isOpen.current = false), []);
+  const close = () => isOpen.current && asked.value === action && asked.set(undefined);
 
-  const submit = async (event: Event) => {
-    event.preventDefault();
+  const run = async (values: Record<string, string>) => {
     setOutcome("running");
     try {
-      const result = await action.run(values);
-      if (typeof result === "object") setHandover(result);
-      else {
+      const result = await action.run(values, setStep);
+      if (typeof result !== "object") {
         tell(result || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`);
         close();
+      } else if (isOpen.current) setHandover(result);
+      else {
+        const { text, warnings = [] } = result;
+        tell([text, ...warnings].join("\n"), warnings.length ? "warn" : "ok");
       }
     } catch (error) {
-      setOutcome(error as Error);
+      if (isOpen.current) setOutcome(error as Error);
+      else tell((error as Error).message, "bad");
     }
+    setStep("");
     actionsDone.set(actionsDone.value + 1);
+  };
+  return { outcome, step, handover, run, close };
+}
+
+function Dialog({ action }: { action: Action<string> }) {
+  const all = Object.entries(action.fields ?? {});
+  const [typed, setTyped] = useState(
+    Object.fromEntries(all.map(([key, field]) => [key, initialValue(field)])),
+  );
+  const shown = (given: typeof typed) =>
+    Object.fromEntries(
+      all.map(([key, it]) => [key, it.when?.(given) === false ? "" : given[key]!]),
+    );
+  const fields = all.filter(([, field]) => field.when?.(typed) !== false);
+  const [values, settled] = [shown(typed), shown(useSettled(typed))];
+  const { outcome, step, handover, run, close } = useRun(action);
+  const title = `${action.verb} ${action.object}`;
+  const submit = (event: Event) => {
+    event.preventDefault();
+    void run(values);
   };
   if (handover) return <HandedOver {...handover} title={title} onClose={close} />;
   const words = action.command(values).filter((it): it is string => !!it);
   return (
     <Modal label={title} onClose={close}>
-      <form class="flow" onSubmit={(event) => void submit(event)}>
+      <form class="flow" onSubmit={submit}>
         <h2>{title}</h2>
         {action.text && (
           <p>
@@ -145,9 +177,10 @@ function Dialog({ action }: { action: Action<string> }) {
         )}
         {fields.map(([key, field]) => (
           <Input
+            key={key}
             field={field}
             value={values[key] ?? ""}
-            onInput={(value) => setValues({ ...values, [key]: value })}
+            onInput={(value) => setTyped({ ...typed, [key]: value })}
           />
         ))}
         {action.preview?.(settled)}
@@ -160,8 +193,13 @@ function Dialog({ action }: { action: Action<string> }) {
         <Command line={`shoal ${shellWords(words)}`} />
         <footer class="row">
           {outcome instanceof Error && <Failure error={outcome} />}
+          {step && (
+            <Note tone="busy">
+              <Prose text={step} /> It goes on if you close this.
+            </Note>
+          )}
           <button type="button" autofocus={action.danger} onClick={close}>
-            Cancel
+            {step ? "Close" : "Cancel"}
           </button>
           <button
             class={action.danger ? "danger" : "primary"}
@@ -178,18 +216,23 @@ function Dialog({ action }: { action: Action<string> }) {
 
 const HandedOver = (props: Handover & { title: string; onClose(): void }) => (
   <Modal label={props.title} onClose={props.onClose}>
-    <div class="flow">
+    <form class="flow">
       <h2>{props.title}</h2>
       <p>
         <Prose text={props.text} />
       </p>
-      <Command line={props.value} />
+      {props.warnings?.map((text) => (
+        <Note tone="warn">
+          <Prose text={text} />
+        </Note>
+      ))}
+      {props.value && <Command line={props.value} />}
       <footer class="row">
         <button type="button" class="primary" autofocus onClick={props.onClose}>
           Done
         </button>
       </footer>
-    </div>
+    </form>
   </Modal>
 );
 
@@ -204,7 +247,12 @@ function Input(props: InputProps) {
   if (field.type === "checkbox") {
     return (
       <label class="row">
-        <input type="checkbox" checked={!!value} onChange={() => onInput(value ? "" : "on")} />
+        <input
+          type="checkbox"
+          checked={!!value}
+          required={field.required}
+          onChange={() => onInput(value ? "" : "on")}
+        />
         {field.label}
       </label>
     );
