@@ -19,7 +19,7 @@ pub use builds::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
     CanaryView, Deployed, LockedStack, MemberView, NeededBind, Phase, PreviewView, Running,
-    ServiceProgress, StackChange, StackView, Standing, TaskFailure, VersionProgress,
+    ServiceProgress, StackChange, StackSummary, StackView, Standing, TaskFailure, VersionProgress,
 };
 pub use replacement::{HeldVolume, Pin, Replacement, Rescue};
 pub use request::{ControlRequest, Request, Steering};

@@ -178,6 +178,7 @@ fn calls_of_a_team<'a>() -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
         ("get /allowances", "", "", ""),
         ("get /previews", "", "", ""),
         ("get /locked-stacks", "", "", ""),
+        ("get /stacks", "", "", ""),
         ("post /audit/receivers", "", "", r#"{"URL":"http://127.0.0.1:9/audit"}"#),
         ("get /audit/status", "", "", ""),
         ("get /audit", "", "", ""),

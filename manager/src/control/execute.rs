@@ -136,6 +136,7 @@ impl Context {
             ControlRequest::GetProgress(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListPreviews(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListLockedStacks(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListStacks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStackVersion(it) => it.handle(call).await?.into_frames(),
             ControlRequest::StageStack(it) => it.handle(call).await?.into_frames(),

@@ -256,7 +256,7 @@ impl ControlApi {
     }
 }
 
-/// Whether the request only asks for refusals and warnings, or for the previews in a list of stacks. During an upgrade the
+/// Whether the request only asks for refusals and warnings, or for a list of stacks or previews. During an upgrade the
 /// leader may not know it, and the user's command must work as ever. So until the cluster has the request's level, this manager answers from its own copy of the store.
 const fn is_guard(request: &ControlRequest) -> bool {
     matches!(
@@ -265,6 +265,7 @@ const fn is_guard(request: &ControlRequest) -> bool {
             | ControlRequest::ReviewService(_)
             | ControlRequest::ListHeldVolumes(_)
             | ControlRequest::ListPreviews(_)
+            | ControlRequest::ListStacks(_)
             | ControlRequest::PlanReplacement(_)
     )
 }

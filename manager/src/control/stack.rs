@@ -14,9 +14,9 @@ use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
-    ListPreviews, PromoteStack, RemoveStack, RollBackStack, StageStack,
+    ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack, StageStack,
 };
-use shoal_model::control::{Deployed, LockedStack, PreviewView, ServiceProgress, StackView};
+use shoal_model::control::{Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView};
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
 use shoal_model::rpc::ErrorCode;
@@ -57,6 +57,20 @@ impl Handler for GetStack {
             canary: canary::view(stack),
             expiry: stack.expiry,
         })
+    }
+}
+
+impl Handler for ListStacks {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<StackSummary>, Failure> {
+        let stacks = call.state.stacks().map(|stack| StackSummary {
+            name: stack.name.clone(),
+            current: stack.current.clone(),
+            canary: canary::view(stack),
+            expiry: stack.expiry,
+        });
+        let mut stacks: Vec<_> = stacks.collect();
+        stacks.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(stacks)
     }
 }
 

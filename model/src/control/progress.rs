@@ -183,6 +183,17 @@ pub struct LockedStack {
     pub reason: String,
 }
 
+/// A stack with its newest version, as a row of the list of stacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackSummary {
+    pub name: String,
+    pub current: StackVersion,
+    /// Set until the deployment's canary is promoted or aborted.
+    pub canary: Option<CanaryView>,
+    /// Set for a preview.
+    pub expiry: Option<crate::stack::Expiry>,
+}
+
 /// The source of a bind mount, without which a service's tasks can't start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeededBind {

@@ -2,7 +2,7 @@
 
 use super::builds::{BuildPlan, WantedBuild};
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackView};
+use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView};
 use super::replacement::Replacement;
 use super::response::Response;
 use super::review::{PlannedChange, Review};
@@ -637,6 +637,8 @@ requests! {
     ListPreviews -> Vec<PreviewView>;
     /// The locked stacks among those in which the caller is a deployer.
     ListLockedStacks -> Vec<LockedStack>;
+    /// The stacks that were deployed through the leader, by name.
+    ListStacks -> Vec<StackSummary>;
 }
 
 impl ControlRequest {

@@ -2,7 +2,7 @@
 
 use super::builds::BuildPlan;
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackView};
+use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
@@ -103,6 +103,8 @@ pub enum ControlResponse {
     Previews(Vec<PreviewView>),
     /// Part of a list of locked stacks.
     LockedStacks(Vec<LockedStack>),
+    /// Part of a list of stacks.
+    Stacks(Vec<StackSummary>),
 }
 
 /// A value that answers a request.
@@ -229,6 +231,7 @@ response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
 response!(Previews(Vec<PreviewView>));
 response!(LockedStacks(Vec<LockedStack>));
+response!(Stacks(Vec<StackSummary>));
 response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));

@@ -138,6 +138,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::FindSecret(_)
             | Is::ListPreviews(_)
             | Is::ListLockedStacks(_)
+            | Is::ListStacks(_)
             | Is::GetStack(_)
             | Is::GetStackVersion(_)
             | Is::ListCertificates(_)

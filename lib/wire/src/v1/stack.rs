@@ -36,6 +36,12 @@ pub const ABORT: Endpoint = Endpoint::new(
     "/stacks/{name}/abort",
     "Aborts the canary or the unfinished deployment of a stack. The leader then takes its services back.",
 );
+pub const STACKS: Endpoint<Vec<StackSummary>> = Endpoint::new(
+    Method::Get,
+    "/stacks",
+    "Lists the stacks by name, each with its newest version. Stacks that Docker's client has deployed have no versions, \
+     and are left out.",
+);
 pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
     Method::Get,
     "/stacks/{name}",
@@ -246,6 +252,20 @@ objects! {
         expires_at: Option<String>,
         /// When it would be removed without this deployment.
         earlier_expires_at: Option<String>,
+    }
+
+    /// A stack with its newest version.
+    pub struct StackSummary {
+        name: String,
+        current: StackVersion,
+    }
+    omitempty {
+        /// Set until the deployment's canary is promoted or aborted.
+        canary: Option<StackCanary>,
+        /// When a preview is removed, in RFC 3339.
+        expires_at: Option<String>,
+        /// The removal of the preview has begun.
+        removing: bool,
     }
 
     /// A stack that is removed with its data when its time is up.

@@ -59,6 +59,10 @@ pub(super) fn frame(
             }
             Frame::LockedStacks(all)
         }
+        Frame::Stacks(mut all) => {
+            all.retain(|stack| sight.sees(Some(&stack.name)));
+            Frame::Stacks(all)
+        }
         Frame::Explanation(mut explanation) => {
             censor.explanation(&mut explanation);
             Frame::Explanation(if is_deployer() { explanation } else { explanation.redacted() })
@@ -123,6 +127,7 @@ pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
         Frame::Allowances(all) => all.is_empty(),
         Frame::Previews(all) => all.is_empty(),
         Frame::LockedStacks(all) => all.is_empty(),
+        Frame::Stacks(all) => all.is_empty(),
         _ => false,
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::ListRoutes(_)
         | Is::ListPreviews(_)
         | Is::ListLockedStacks(_)
+        | Is::ListStacks(_)
         | Is::ListCertificates(_) => sight.require_anywhere(Role::Viewer),
         Is::ListAllowances(_) => sight.require_anywhere(Role::Deployer),
 

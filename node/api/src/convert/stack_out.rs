@@ -2,7 +2,7 @@
 
 use crate::task_list::Origin;
 use shoal_model::control::{
-    MemberView, Phase, Running, ServiceProgress, StackChange, StackView, Standing, TaskFailure,
+    CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange, StackSummary, StackView, Standing, TaskFailure,
     VersionProgress,
 };
 use shoal_model::release::Release;
@@ -62,12 +62,24 @@ pub(crate) fn status(view: StackView) -> wire::StackStatus {
         pruned: view.pruned,
         error: view.error,
         rollback_cause: view.reversal.and_then(|reversal| reversal.cause),
-        canary: view
-            .canary
-            .map(|canary| wire::StackCanary { percent: canary.percent, ready: canary.is_ready }),
+        canary: view.canary.map(canary),
         expires_at: view.expiry.map(|expiry| expiry.at.rfc3339()),
         removing: view.expiry.is_some_and(|expiry| expiry.is_removing),
     }
+}
+
+pub(crate) fn summary(stack: StackSummary) -> wire::StackSummary {
+    wire::StackSummary {
+        name: stack.name,
+        current: version(stack.current),
+        canary: stack.canary.map(canary),
+        expires_at: stack.expiry.map(|expiry| expiry.at.rfc3339()),
+        removing: stack.expiry.is_some_and(|expiry| expiry.is_removing),
+    }
+}
+
+const fn canary(canary: CanaryView) -> wire::StackCanary {
+    wire::StackCanary { percent: canary.percent, ready: canary.is_ready }
 }
 
 fn version(version: StackVersion) -> wire::StackVersion {

@@ -19,7 +19,7 @@ use http::StatusCode;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
-    ListPreviews, PromoteStack, RemoveStack, RollBackStack, StageStack,
+    ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack, StageStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
@@ -36,6 +36,7 @@ use std::collections::BTreeSet;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
+        v1(&wire::STACKS, Read.viewer(), list),
         v1(&wire::PREVIEWS, Read.viewer(), previews),
         v1(&wire::LOCKED_STACKS, ReadSensitive.deployer(), locked_stacks),
         // These two have the error texts of tasks, which may quote variables and commands.
@@ -50,6 +51,10 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::ABORT, Write.deployer(), abort),
         v1(&wire::FORGET, Write.deployer(), forget),
     ]
+}
+
+async fn list(api: Api, _: V1) -> ApiResult<Vec<wire::StackSummary>> {
+    Ok(ask(&api, ListStacks).await?.into_iter().map(stack_out::summary).collect())
 }
 
 async fn previews(api: Api, _: V1) -> ApiResult<Vec<wire::Preview>> {

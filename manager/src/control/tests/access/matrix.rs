@@ -124,6 +124,7 @@ fn reads(stack: Stack) -> Vec<ControlRequest> {
         ask::ListCertificates.into(),
         ask::ListPreviews.into(),
         ask::ListLockedStacks.into(),
+        ask::ListStacks.into(),
         ask::GetStack(stack.name.to_owned()).into(),
     ];
     // By name, by id, by a beginning that is unique, and by one that the ids of both stacks have.
