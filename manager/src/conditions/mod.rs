@@ -8,6 +8,7 @@
 
 mod backups;
 mod cluster;
+mod cures;
 mod failover;
 mod floating;
 mod inputs;
@@ -25,6 +26,7 @@ mod routes;
 mod services;
 mod volumes;
 
+pub use cures::{Cure, cure};
 pub(crate) use inputs::{Finding, Inputs, Memory};
 pub use meaning::meaning;
 pub(crate) use ports::is_reported_closed;

@@ -16,7 +16,9 @@ use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
     ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack, StageStack,
 };
-use shoal_model::control::{Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView};
+use shoal_model::control::{
+    Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView,
+};
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
 use shoal_model::rpc::ErrorCode;

@@ -2,7 +2,8 @@
 
 use super::handler::{Call, Handler};
 use crate::rules::volumes::changes::{
-    backed_up_with, fail_backup, keep_snapshots, operation_name, set_policy, update, want_backup,
+    backed_up_with, backup_obstacle, fail_backup, keep_snapshots, operation_name, set_policy,
+    update, want_backup,
 };
 use crate::rules::volumes::failover::with_verdict;
 use crate::rules::volumes::placement::check_layout;
@@ -185,23 +186,6 @@ pub(crate) fn backup(
         update(member)
     });
     Ok(wanted.collect())
-}
-
-/// Why the holder can't work with the volume's repository now.
-fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
-    let name = &volume.name;
-    if volume.policy.backup.is_none() {
-        Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
-    } else if volume.status.doubt.is_some() {
-        Some("the cluster was recovered, and its node may not have the newest data: see `shoal status`".to_owned())
-    } else if volume.status.awaits_data {
-        Some("it has no data".to_owned())
-    } else {
-        let holder = state.node(volume.node_id).filter(|node| !node.is_down());
-        holder
-            .is_none()
-            .then(|| format!("its node `{}` does not answer", state.node_name(volume.node_id)))
-    }
 }
 
 /// The actions that give up the volume's check, and its backup together with those that were begun with it.

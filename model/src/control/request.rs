@@ -2,7 +2,9 @@
 
 use super::builds::{BuildPlan, WantedBuild};
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView};
+use super::progress::{
+    Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView,
+};
 use super::replacement::Replacement;
 use super::response::Response;
 use super::review::{PlannedChange, Review};

@@ -2,7 +2,9 @@
 
 use super::builds::BuildPlan;
 use super::plan::{NodeLoss, ServicePlan};
-use super::progress::{Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView};
+use super::progress::{
+    Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView,
+};
 use super::replacement::Replacement;
 use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};

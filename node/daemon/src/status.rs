@@ -8,14 +8,14 @@ use shoal_api::LocalState;
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{ContainerInfo, ContainerStatus, EngineHandle, ListFilter, Owner};
 use shoal_manager::ManagerHandle;
-use shoal_manager::conditions::{meaning, replicas};
+use shoal_manager::conditions::{Cure, cure, meaning, replicas};
 use shoal_manager::rules::access::censor;
 use shoal_model::access::{Access, Role};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, Timestamp};
-use shoal_wire::v1::status::{self as wire, Count, Scope, Status};
+use shoal_wire::v1::status::{self as wire, Count, CureKind, Scope, Status};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
@@ -89,7 +89,7 @@ impl Reporter {
         Ok(Status {
             scope: if is_alone { Scope::Engine } else { Scope::Worker },
             node: self.hostname.to_string(),
-            conditions: write(conditions),
+            conditions: write(conditions, |it| (it.kind == Kind::DiskLow).then_some(Cure::Prune)),
             containers,
             ..Status::default()
         })
@@ -209,7 +209,9 @@ fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Stat
     let stored = state.conditions().filter(|condition| access.sees(condition.stack.as_deref()));
     let stored = stored.map(|condition| Condition::clone(condition));
     // Everybody must learn of a lost quorum, because the rest of the answer may then be out of date.
-    let mut conditions = write(stored.chain(manager.lost_quorum()).collect());
+    let conditions = stored.chain(manager.lost_quorum()).collect();
+    // Without a leader nothing can be changed, so nothing can be cured.
+    let mut conditions = write(conditions, |it| leader.and_then(|_| cure(&state, it)));
     for condition in &mut conditions {
         for text in [&mut condition.reason, &mut condition.quote, &mut condition.command] {
             censor(&state, access, text);
@@ -242,11 +244,15 @@ fn count(are_ready: impl Iterator<Item = bool>) -> Count {
     })
 }
 
-fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
+fn write(
+    mut conditions: Vec<Condition>,
+    cure_of: impl Fn(&Condition) -> Option<Cure>,
+) -> Vec<wire::Condition> {
     Condition::sort(&mut conditions);
     // Both sides have the same words, which a test checks.
     let write = |condition: Condition| wire::Condition {
         key: condition.key(),
+        cure: cure_of(&condition).map(write_cure),
         reason: condition.reason().to_owned(),
         quote: condition.quote().reveal().to_owned(),
         meaning: meaning(&condition).to_owned(),
@@ -262,6 +268,25 @@ fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
         command: condition.command,
     };
     conditions.into_iter().map(write).collect()
+}
+
+fn write_cure(cure: Cure) -> wire::Cure {
+    let kind = match cure {
+        Cure::BackUp => CureKind::BackUp,
+        Cure::SetUpBackups => CureKind::SetUpBackups,
+        Cure::Rehearse => CureKind::Rehearse,
+        Cure::CheckRepository => CureKind::CheckRepository,
+        Cure::AcknowledgeFailover => CureKind::AcknowledgeFailover,
+        Cure::RenewCertificate => CureKind::RenewCertificate,
+        Cure::RunJob => CureKind::RunJob,
+        Cure::AbortUpdate => CureKind::AbortUpdate,
+        Cure::AbortDeployment => CureKind::AbortDeployment,
+        Cure::Prune => CureKind::Prune,
+        Cure::TestReceiver(name) => {
+            return wire::Cure { kind: CureKind::TestReceiver, receiver: Some(name) };
+        }
+    };
+    wire::Cure { kind, receiver: None }
 }
 
 #[cfg(test)]
@@ -284,7 +309,7 @@ mod tests {
         for (subject, severity) in subjects.into_iter().zip(severities.into_iter().cycle()) {
             let condition =
                 Condition::new(Kind::DiskLow, (subject, ""), severity, Timestamp(0), "", "");
-            let written = write(vec![condition]).remove(0);
+            let written = write(vec![condition], |_| None).remove(0);
             assert_eq!(written.subject.kind.as_str(), subject.kind());
             assert_eq!(written.severity.as_str(), severity.as_str());
         }

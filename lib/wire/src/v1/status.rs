@@ -40,6 +40,22 @@ words! {
         Engine = "engine",
         Container = "container",
     }
+
+    /// A request that helps against a condition and loses no data. It is about the condition's subject, except that
+    /// `abort_deployment` is about the subject's stack, and `test_receiver` about a receiver of alerts.
+    pub enum CureKind {
+        BackUp = "back_up",
+        SetUpBackups = "set_up_backups",
+        Rehearse = "rehearse",
+        CheckRepository = "check_repository",
+        AcknowledgeFailover = "acknowledge_failover",
+        RenewCertificate = "renew_certificate",
+        RunJob = "run_job",
+        AbortUpdate = "abort_update",
+        AbortDeployment = "abort_deployment",
+        Prune = "prune",
+        TestReceiver = "test_receiver",
+    }
 }
 
 objects! {
@@ -90,6 +106,19 @@ objects! {
         meaning: String,
         /// The command that helps.
         command: String,
+    }
+    omitempty {
+        /// What can safely be done about it now. It is absent if a person has to look first.
+        cure: Option<Cure>,
+    }
+
+    /// What can safely be done about a condition. The caller's role may not allow it.
+    pub struct Cure {
+        kind: CureKind,
+    }
+    omitempty {
+        /// The name of the receiver, for `test_receiver`.
+        receiver: Option<String>,
     }
 
     /// The object that a condition is about.

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// `never` checks that none was ever stored. `skip SECONDS`
 /// jumps, `managers NODE…` names the voters (with `-` before one that is silent), `suspects NODE PEER…`, `oom SERVICE`,
 /// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
-fn check(script: &str) -> World {
+pub(super) fn check(script: &str) -> World {
     let mut world = World::new();
     let memory = Arc::new(Mutex::new(Memory::default()));
     let new_loop = |world: &mut World| {

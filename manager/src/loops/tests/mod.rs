@@ -5,6 +5,7 @@ mod canary;
 mod conditions;
 mod convergence;
 mod cron;
+mod cures;
 mod deadlines;
 mod full_disks;
 mod jobs;

@@ -190,7 +190,7 @@ fn the_abort_of_one_canary_aborts_all() {
 }
 
 /// A stack whose `api` and `web` have had a canary for longer than the deployment's timeout.
-fn at_canary() -> World {
+pub(super) fn at_canary() -> World {
     let mut world = World::new();
     world.add_node("a", &[]);
     world.describe_wireguard("a");

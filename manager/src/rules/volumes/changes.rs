@@ -173,3 +173,20 @@ pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timesta
     status.is_failover_armed &=
         new.copies.as_ref().is_some_and(|copies| copies.failover_within.is_some());
 }
+
+/// Why the holder can't work with the volume's repository now.
+pub(crate) fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
+    let name = &volume.name;
+    if volume.policy.backup.is_none() {
+        Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
+    } else if volume.status.doubt.is_some() {
+        Some("the cluster was recovered, and its node may not have the newest data: see `shoal status`".to_owned())
+    } else if volume.status.awaits_data {
+        Some("it has no data".to_owned())
+    } else {
+        let holder = state.node(volume.node_id).filter(|node| !node.is_down());
+        holder
+            .is_none()
+            .then(|| format!("its node `{}` does not answer", state.node_name(volume.node_id)))
+    }
+}

@@ -2,8 +2,8 @@
 
 use crate::task_list::Origin;
 use shoal_model::control::{
-    CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange, StackSummary, StackView, Standing, TaskFailure,
-    VersionProgress,
+    CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange, StackSummary, StackView,
+    Standing, TaskFailure, VersionProgress,
 };
 use shoal_model::release::Release;
 use shoal_model::secret::{OnChange, SecretKind};
