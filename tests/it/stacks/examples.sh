@@ -16,10 +16,10 @@ deploy() {
     is "$before" versions
 }
 
-shop() {
+market() {
     deploy
     soon has 'herring: 9 left' get -d buy=herring 127.0.0.1:8081
-    deploy SHOP_NAME=Nets
+    deploy MARKET_NAME=Nets
     has '<h1>Nets</h1>' get 127.0.0.1:8081
     has 'herring: 9 left' get 127.0.0.1:8081
 }

@@ -1,4 +1,4 @@
-# A shop: nginx, an application that is built from ./app, and PostgreSQL. The schema is migrated before the application starts.
+# A fish market: nginx, an application that is built from ./app, and PostgreSQL. The schema is migrated before the application starts.
 services:
   proxy:
     image: example/nginx
@@ -10,7 +10,7 @@ services:
   app:
     build:
       context: app
-      args: {SHOP_NAME: "${SHOP_NAME}"}
+      args: {MARKET_NAME: "${MARKET_NAME}"}
     secrets: [password]
     networks: [front, back]
     read_only: true

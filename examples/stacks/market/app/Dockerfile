@@ -1,0 +1,4 @@
+FROM example/php
+ARG MARKET_NAME
+ENV MARKET_NAME=$MARKET_NAME
+COPY index.php /app/

@@ -1,4 +1,0 @@
-FROM example/php
-ARG SHOP_NAME
-ENV SHOP_NAME=$SHOP_NAME
-COPY index.php /app/
