@@ -1,6 +1,9 @@
 #!/bin/sh
 # images.sh NAME…: makes the images `example/NAME` from this machine's Debian packages. No registry is needed.
 # Each needs busybox-static, and the packages that its function below names.
+#
+# The names `python:3.13-slim` and `postgres:17` make stand-ins for those official images, with the same users and paths, but
+# with this machine's versions of the programs. They need root. Use them only in a playground: a cluster prefers them to the real ones.
 set -eu
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
@@ -93,8 +96,82 @@ END
     import -c 'CMD ["start"]' -c "ENV PATH=$home/bin:/bin" -c 'ENV PGDATA=/data' -c 'ENV PGUSER=postgres'
 }
 
+# postgresql. Any arguments are more programs for the image.
+official_postgres() {
+    home=$(printf '%s\n' /usr/lib/postgresql/* | sort -V | tail -n 1)
+    data=/var/lib/postgresql/data
+    programs "$home/bin/postgres" "$home/bin/initdb" "$home/bin/psql" "$home/bin/pg_ctl" "$home/bin/pg_isready" \
+        "$home/bin/pg_amcheck" "$home/bin/pg_dump" "$home/lib/plpgsql.so" "$home/lib/dict_snowball.so" \
+        "$home/lib/amcheck.so" /usr/bin/setpriv "$@"
+    cp -R --parents "/usr/share/postgresql/${home##*/}" .
+    cp -L --parents /usr/share/zoneinfo/UTC .
+    sed -i 's/^app:/postgres:/' etc/passwd etc/group
+    install -d -o 999 -g 999 var/lib/postgresql var/run/postgresql
+    install -d -o 999 -g 999 -m 1777 ".$data"
+    cat >bin/entrypoint <<'END'
+#!/bin/sh -e
+[ "$1" = postgres ] || exec "$@"
+chmod 700 "$PGDATA"
+if [ "$(id -u)" = 0 ]; then
+    chown -R postgres "$PGDATA"
+    exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups "$0" "$@"
+fi
+if [ ! -s "$PGDATA/PG_VERSION" ]; then
+    echo "${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" >/tmp/password
+    initdb --no-sync --encoding UTF8 --username postgres --pwfile /tmp/password
+    echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
+    echo "listen_addresses = '*'" >>"$PGDATA/postgresql.conf"
+fi
+exec "$@"
+END
+    chmod 755 bin/entrypoint
+    import_as_named -c 'ENTRYPOINT ["entrypoint"]' -c 'CMD ["postgres"]' -c "VOLUME $data" -c 'STOPSIGNAL SIGINT' \
+        -c "ENV PATH=/usr/bin:/bin:$home/bin" -c "ENV PGDATA=$data"
+}
+
+# postgresql, pgbackrest: what examples/postgres-pitr builds.
+postgres_with_pgbackrest() {
+    install -d -o 999 -g 999 var/lib/pgbackrest
+    official_postgres /usr/bin/pgbackrest
+}
+
+# python3-flask, python3-gunicorn, python3-psycopg: Python, with the libraries of examples/shop already installed.
+official_python() {
+    # The standard library, and the modules that loading these three brings in.
+    modules=$(/usr/bin/python3 -I - <<'END'
+import os, sys, flask, gunicorn.app.wsgiapp, gunicorn.workers.gthread, psycopg
+print(os.path.dirname(os.__file__))
+for name, module in list(sys.modules.items()):
+    file = getattr(module, "__file__", None) or ""
+    if "." not in name and file.startswith("/usr/lib/python3/dist-packages/"):
+        print(file.removesuffix("/__init__.py"))
+END
+    )
+    # shellcheck disable=SC2046 # `modules` is a list of paths.
+    tar -c -C / --dereference --exclude 'config-3*' --exclude test --exclude sitecustomize.py $(echo "$modules" | cut -c 2-) | tar -x
+    # shellcheck disable=SC2046 # Both list several files.
+    programs /usr/bin/python3 /usr/lib/*/libpq.so.5 $(find usr/lib -name '*.so' -printf '/%p\n')
+    # psycopg finds libpq and libc in the list that ldconfig prints.
+    mkdir sbin
+    printf '#!/bin/sh\necho "%s"\n' "$(/sbin/ldconfig -p | grep -e libpq -e 'libc\.')" >sbin/ldconfig
+    ln -s python3 usr/bin/python
+    echo 'nobody:x:65534:65534::/nonexistent:/bin/false' >>etc/passwd
+    cat >bin/pip <<'END'
+#!/bin/sh -e
+# A playground can't download anything, so `pip install -r FILE` only checks that the libraries are here.
+for file; do :; done
+python -c "import $(grep -o '^[a-z][a-z0-9_]*' "$file" | paste -s -d ,)"
+END
+    chmod 755 bin/pip sbin/ldconfig
+    import_as_named -c 'CMD ["python3"]'
+}
+
 import() {
     tar --owner 0 --group 0 -c . | "${CLIENT:-shoal}" import "$@" - "example/$name"
+}
+
+import_as_named() {
+    tar --numeric-owner -c . | "${CLIENT:-shoal}" import "$@" - "$name"
 }
 
 umask 022
@@ -107,5 +184,10 @@ for name; do
     bin/busybox --install bin
     printf 'root:x:0:0::/:/bin/sh\napp:x:999:999::/:/bin/sh\n' >etc/passwd
     printf 'root:x:0:\napp:x:999:\n' >etc/group
-    "$name"
+    case $name in
+        python:*) official_python ;;
+        postgres:*) official_postgres ;;
+        postgres-pgbackrest:*) postgres_with_pgbackrest ;;
+        *) "$name" ;;
+    esac
 done

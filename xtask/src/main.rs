@@ -142,6 +142,9 @@ const PACKAGES: &[(&str, &str)] = &[
     ("binutils", "strip"),
     ("chromium", "chromium"),
     ("python3", "python3"),
+    ("python3-flask", "/usr/lib/python3/dist-packages/flask"),
+    ("python3-gunicorn", "/usr/lib/python3/dist-packages/gunicorn"),
+    ("python3-psycopg", "/usr/lib/python3/dist-packages/psycopg"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
 ];
 /// What the machine of `guest` is made with.

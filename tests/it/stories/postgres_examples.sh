@@ -7,46 +7,8 @@ export PASSWORD=secret BACKUP_PASSWORD=for-backups BACKUP_TO=$PWD/repository
 sql() { shoal svc exec "$1" psql -U postgres -qAtc "$2"; }
 conditions() { shoal status --all || true; }
 
-# `image NAME`: this machine's PostgreSQL and pgBackRest, with the user, the paths and the VOLUME of postgres:17.
-image() (
-    local home data
-    home=$(printf '%s\n' /usr/lib/postgresql/* | sort -V | tail -n 1)
-    data=/var/lib/postgresql/data
-    local programs=("$home"/bin/{postgres,initdb,psql,pg_ctl,pg_isready,pg_amcheck} \
-        "$home"/lib/{plpgsql,dict_snowball,amcheck}.so /usr/bin/{pgbackrest,setpriv})
-    umask 022
-    mkdir root && cd root
-    mkdir -p bin etc ./$data var/run/postgresql var/lib/pgbackrest
-    mkdir -m 1777 tmp
-    cp "$(command -v busybox)" bin/
-    bin/busybox --install bin
-    # shellcheck disable=SC2046 # ldd lists several files.
-    cp -L --parents "${programs[@]}" $(ldd "${programs[@]}" | grep -o '[[:space:]]/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
-    cp -R --parents "/usr/share/postgresql/${home##*/}" .
-    printf 'root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n' >etc/passwd
-    printf 'root:x:0:\npostgres:x:999:\n' >etc/group
-    chown -R 999:999 var/lib/postgresql var/run/postgresql var/lib/pgbackrest
-    chmod 1777 ./$data
-    cat >bin/entrypoint <<'END'
-#!/bin/sh -e
-[ "$1" = postgres ] || exec "$@"
-chmod 700 "$PGDATA"
-if [ "$(id -u)" = 0 ]; then
-    chown -R postgres "$PGDATA"
-    exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups "$0" "$@"
-fi
-if [ ! -s "$PGDATA/PG_VERSION" ]; then
-    echo "${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" >/tmp/password
-    initdb --no-sync --username postgres --pwfile /tmp/password
-    echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
-    echo "listen_addresses = '*'" >>"$PGDATA/postgresql.conf"
-fi
-exec "$@"
-END
-    chmod 755 bin/entrypoint
-    tar -c . | shoal import -c 'ENTRYPOINT ["entrypoint"]' -c 'CMD ["postgres"]' -c "VOLUME $data" -c 'STOPSIGNAL SIGINT' \
-        -c "ENV PATH=/usr/bin:/bin:$home/bin" -c "ENV PGDATA=$data" - "$1"
-)
+# `image NAME…` makes stand-ins for official images from this machine's programs.
+image() { CLIENT=$SHOAL SHOAL_HOST=$DOCKER_HOST sh "$examples/compose/images.sh" "$@" 8>&- 9<&-; }
 
 # The mistake of mounting the directory above the image's VOLUME is named, and mended without a loss.
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
@@ -130,6 +92,32 @@ point_in_time() {
     soon is 'f|1000|0' sql pg_db 'select pg_is_in_recovery(), (select count(*) from orders), (select count(*) from later)'
     sql pg_db 'insert into orders values (1001)'
     shoal volume backup pg_archive
+}
+
+# The Compose file on the README's first screen, with the code of examples/shop beside it.
+readme() {
+    image python:3.13-slim postgres:17
+    cp -r "$examples/shop" shop
+    sed -n '/^```yaml$/,/^```$/{/^```/!p}' "$examples/../README.md" >shop/compose.yaml
+    echo DB_PASSWORD=secret >shop/.env
+    echo RESTIC_PASSWORD=for-backups >shop/.env.backup
+    lacks WARNING shoal deploy --plan -c shop/compose.yaml
+    # No bucket can be reached from here, so a folder takes its place.
+    echo "volumes: {data: {x-backup: {to: $PWD/readme-repository}}}" >folder.yaml
+    shoal deploy -c shop/compose.yaml -c folder.yaml
+    soon shoal svc exec shop_web python migrate.py
+
+    # Neither can Let's Encrypt, so the certificate is the temporary one.
+    visit() {
+        nsenter --net="$NETNS/manager1" curl -fsSLk --noproxy '*' -m 10 --resolve shop.example.com:443:127.0.0.1 "$@"
+    }
+    soon has 'Orders so far: 0<' visit https://shop.example.com
+    has 'Orders so far: 1<' visit -d product=1 https://shop.example.com/orders
+    soon shoal volume backup shop_data
+    sql shop_db 'delete from orders'
+    shoal volume restore shop_data
+    soon has 'Orders so far: 1<' visit https://shop.example.com
+    shoal stack rm shop
 }
 
 for part in "$@"; do $part; done
