@@ -4,21 +4,29 @@
 //!
 //! * `repeat`: the block runs until it passes, where the text tells the reader to wait a moment;
 //! * `fails`: it must fail;
-//! * `install`: it is left out, because the test brings its own `shoal` and packages.
+//! * `install`: it is left out, because the test brings its own `shoal` and packages;
+//! * `serves`: it runs until the reader presses Ctrl-C, so the test ends it once it has printed what is shown.
 //!
 //! Each line of a `text` block must be a line of the preceding block's output, in the same order. The number of blanks
 //! does not matter, and `…` stands for any text.
 
-use crate::harness::{SOON, shoal_program};
+use crate::harness::shoal_program;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const BOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 /// The reader's playground. The test has one of its own.
 const PLAYGROUND: &str = "/var/tmp/shoal-playground";
 /// Ends a block that hangs.
 const BLOCK_SECONDS_MAX: &str = "180";
+/// How long a `repeat` block may take to pass. After an outage, a condition can outlast its cause by a minute.
+const REPEAT_MAX: Duration = Duration::from_secs(120);
+/// The time between two looks at something that is not ready yet.
+const PAUSE: Duration = Duration::from_millis(200);
 
 #[test]
 fn root_the_commands_of_the_tutorial_print_what_it_shows() {
@@ -28,15 +36,19 @@ fn root_the_commands_of_the_tutorial_print_what_it_shows() {
     for step in steps.iter().filter(|step| step.mode != "install") {
         let start = Instant::now();
         loop {
-            let (succeeded, output) = shell.run(&step.commands);
+            let (succeeded, output) = match step.mode.as_str() {
+                "serves" => shell.run_until_shown(&step.commands, &step.shown),
+                _ => shell.run(&step.commands),
+            };
             if succeeded != (step.mode == "fails") && shows(&output, &step.shown) {
                 break;
             }
             let Step { commands, shown, mode } = step;
-            let again = mode == "repeat" && start.elapsed() < SOON;
+            let again = mode == "repeat" && start.elapsed() < REPEAT_MAX;
             assert!(again, "{commands}--- expected\n{shown}--- succeeded: {succeeded}\n{output}");
-            std::thread::sleep(Duration::from_millis(200));
+            std::thread::sleep(PAUSE);
         }
+        eprintln!("{:.1?}: {}", start.elapsed(), step.commands.lines().next().unwrap());
     }
     assert!(!shell.dir.path().join("playground").exists(), "the tutorial leaves its playground");
 }
@@ -67,7 +79,7 @@ fn steps() -> Vec<Step> {
             let (kind, text) = block.split_once('\n').unwrap();
             match kind {
                 "text" => steps.last_mut().unwrap().shown += text,
-                "sh" | "sh repeat" | "sh fails" | "sh install" => {
+                "sh" | "sh repeat" | "sh fails" | "sh install" | "sh serves" => {
                     let mode = kind["sh".len()..].trim().to_owned();
                     let commands = text.to_owned();
                     steps.push(Step { mode, commands, shown: String::new() });
@@ -92,7 +104,8 @@ fn matches(line: &str, pattern: &str) -> bool {
     })
 }
 
-/// The reader's terminal: the working directory and exported variables carry over from one block to the next.
+/// The reader's terminal: the working directory, exported variables and functions carry over from one block to the next.
+/// It begins in a folder that stands for the reader's clone, and has only the examples.
 struct Shell {
     dir: tempfile::TempDir,
 }
@@ -102,24 +115,52 @@ impl Shell {
         let dir = tempfile::Builder::new().prefix("shoal-it-").tempdir().unwrap();
         std::fs::create_dir(dir.path().join("bin")).unwrap();
         std::os::unix::fs::symlink(shoal_program(), dir.path().join("bin/shoal")).unwrap();
-        let start =
-            "export PATH=$HOME/bin:$PATH SHOAL_PLAYGROUND=$HOME/playground no_proxy='*'; cd";
+        std::fs::create_dir(dir.path().join("clone")).unwrap();
+        std::os::unix::fs::symlink(EXAMPLES, dir.path().join("clone/examples")).unwrap();
+        let start = "export PATH=$HOME/bin:$PATH SHOAL_PLAYGROUND=$HOME/playground no_proxy='*'\n\
+                     unset DISPLAY WAYLAND_DISPLAY; cd ~/clone";
         std::fs::write(dir.path().join("state"), start).unwrap();
         Self { dir }
     }
 
     /// Returns whether every command has succeeded, and both output streams.
     fn run(&self, commands: &str) -> (bool, String) {
+        let status = self.start(commands).wait().unwrap();
+        (status.success(), self.output())
+    }
+
+    /// Ends the commands once they have printed `shown`. Returns whether they were still running, and their output.
+    fn run_until_shown(&self, commands: &str, shown: &str) -> (bool, String) {
+        let mut bash = self.start(commands);
+        while bash.try_wait().unwrap().is_none() {
+            if shows(&self.output(), shown) {
+                // `timeout` passes the signal on to all that the block has started.
+                let pid = Pid::from_raw(bash.id().try_into().unwrap());
+                kill(pid, Signal::SIGTERM).unwrap();
+                bash.wait().unwrap();
+                return (true, self.output());
+            }
+            std::thread::sleep(PAUSE);
+        }
+        (false, self.output())
+    }
+
+    fn start(&self, commands: &str) -> Child {
         let commands = commands.replace(PLAYGROUND, "$SHOAL_PLAYGROUND");
         // The output goes to a file, because the playground's processes would keep a pipe open.
+        std::fs::write(self.dir.path().join("output"), "").unwrap();
         let script = format!(
-            "exec >~/output 2>&1; . ~/state; set -eo pipefail\n{commands}\n\
-             {{ export -p; printf 'cd %q\\n' \"$PWD\"; }} >~/state"
+            "exec >>~/output 2>&1; . ~/state; set -eo pipefail\n{commands}\n\
+             {{ export -p; declare -f; printf 'cd %q\\n' \"$PWD\"; }} >~/state"
         );
         let mut bash = Command::new("timeout");
         bash.args([BLOCK_SECONDS_MAX, "bash", "-c", &script]).env("HOME", self.dir.path());
-        let status = bash.stdin(Stdio::null()).status().unwrap();
-        (status.success(), std::fs::read_to_string(self.dir.path().join("output")).unwrap())
+        bash.stdin(Stdio::null()).spawn().unwrap()
+    }
+
+    fn output(&self) -> String {
+        let bytes = std::fs::read(self.dir.path().join("output")).unwrap();
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
