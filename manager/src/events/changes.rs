@@ -215,9 +215,9 @@ fn move_note(old: &Service, new: &Service) -> Option<String> {
     let before = &old.rebalance;
     let after = &new.rebalance;
     match after.current {
-        Some(Move { old, new, to }) if before.current.is_none() => Some(format!(
-            "task `{old}` is being replaced by `{new}` on node `{to}`, which suits it better"
-        )),
+        Some(Move { to, .. }) if before.current.is_none() => {
+            Some(format!("a task is moving to node `{to}`, which suits it better"))
+        }
         None if after.failure.is_some() && after.failure != before.failure => {
             Some(format!("a move was given up: see `shoal svc explain {}`", new.spec.name))
         }
@@ -237,7 +237,9 @@ fn service_facts(service: &Service) -> Facts {
         ServiceMode::Replicated { replicas } => Some(replicas.to_string()),
         ServiceMode::Global => None,
     };
+    let last_run = service.runs.log.iter().rfind(|run| run.started_at.is_some());
     vec![
+        ("run", last_run.map(|run| run.number.to_string())),
         ("image", Some(service.spec.task.container.image.clone())),
         ("replicas", replicas),
         (

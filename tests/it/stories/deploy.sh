@@ -71,7 +71,7 @@ no_match -e myshop_db -e $'\e' "$said"
 is "2 $first-dirty new code in bills, web" newest '{{.Version}} {{.Commit}} {{.Note}}'
 has 'From version 1 to 2: new code in bills, web' shoal stack diff myshop
 has "--- myshop version 1 ($first on main, \"Open the shop\")" shoal stack diff myshop
-soon has 'message=Say two' shoal events --stack myshop --since 1h --until 0s
+soon has ': Say two' shoal events --stack myshop --since 1h --until 0s
 has 'built one' shoal stack build-log myshop 1
 
 # The same code, committed and checked out as CI does it.

@@ -40,6 +40,8 @@ is 'create root@worker1 worker1 start root@worker1 worker1 die worker1 destroy r
 is 'create root@manager1' events --stack shop -f type=service --format "$who"
 has crashed events --node worker1 -f type=task --format '{{.Action}}'
 is '' events --node manager1 -f type=container
+has 'Service web was created. (by root@manager1)' events --important
+is '' events --important -f event=exec_start -f event=assigned
 is 'start start' events --node worker1 -f type=daemon --format '{{.Status}}'
 events -f type=container -f type=service --format "$who" | sort >told
 soon eval 'sort followed | cmp - told'

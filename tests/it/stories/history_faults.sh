@@ -32,7 +32,7 @@ host kill worker1
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has 'the events of node `worker1` are missing' events
 soon is 'assigned running stopping' events --node worker1 --service pinned -f type=task
-has state.new=down shoal events --since 24h --until 0s --node worker1 -f type=node
+has 'Node worker1 stopped answering' shoal events --since 24h --until 0s --node worker1 -f type=node
 has begin events --node worker1 -f type=condition
 refused 'error from node worker1' shoal svc logs web
 refused 'no such task or service: nothing' shoal svc logs nothing
@@ -48,4 +48,4 @@ is 'create create create' events -f type=service -f event=create
 host kill "${others[1]}"
 is 'create create create' events -f type=service -f event=create
 host reboot "$old"
-soon has 'container start' shoal events --since 24h --until "$before" --node "$old" --service pinned -f type=container
+soon has "A container of service pinned on node $old started" shoal events --since 24h --until "$before" --node "$old" --service pinned -f type=container

@@ -28,7 +28,7 @@ import_busybox 2
 on 2 shoal service create --detach --name ticker --constraint node.hostname==m2 busybox \
     sh -c 'i=0; while sleep 0.2; do i=$((i + 1)); echo tick $i; done'
 shoal service logs --follow --raw ticker >"$LAB/ticks" &
-shoal events --filter type=secret >"$LAB/events" &
+shoal events --filter type=secret --format 'name={{.Actor.Attributes.name}}' >"$LAB/events" &
 shoal ui --no-open --port 8099 >"$LAB/link" &
 eventually test -s "$LAB/link"
 token=$(page /ui/login --data "{\"Code\": \"$(sed 's/.*[=#]//' "$LAB/link")\"}" | cut -d'"' -f4)

@@ -92,8 +92,11 @@ pub(crate) struct EventsArgs {
     /// Only events on or about this node
     #[arg(long)]
     pub(crate) node: Option<String>,
+    /// Only changes and trouble, without the routine of containers, tasks and scheduled runs
+    #[arg(long)]
+    pub(crate) important: bool,
     /// Only this daemon's events, as Docker's client shows them
-    #[arg(long, conflicts_with_all = ["service", "stack", "node"])]
+    #[arg(long, conflicts_with_all = ["service", "stack", "node", "important"])]
     pub(crate) local: bool,
 }
 

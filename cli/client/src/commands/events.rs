@@ -20,7 +20,7 @@ use std::time::SystemTime;
 pub(super) async fn events(client: &Client, args: EventsArgs) -> Result<()> {
     let format = args.format.as_deref().map(Format::parse).transpose()?;
     let is_local = are_local_events(&args);
-    let EventsArgs { service, stack, node, .. } = args;
+    let EventsArgs { service, stack, node, important, .. } = args;
     let query = EventsQuery {
         tail: (args.since.is_none() && args.until.is_none()).then_some(0),
         since: parse::time("--since", args.since.as_deref())?,
@@ -30,6 +30,7 @@ pub(super) async fn events(client: &Client, args: EventsArgs) -> Result<()> {
         service,
         stack,
         node,
+        important,
     };
     if is_local {
         return local(client, query, format.as_ref()).await;
@@ -53,8 +54,14 @@ async fn of_cluster(
     while let Some(line) = lines.next().await.transpose()? {
         match line {
             EventLine::Event(event) if !bookmark.is_new(source(&event), &event.time) => {}
+            // A daemon of 0.1.0 sends no sentences.
+            EventLine::Event(event) if format.is_none() && !event.text.is_empty() => {
+                print(&sentence_line(&event))?;
+            }
             EventLine::Event(event) => {
-                let event = serde_json::to_value(as_dockers(*event)).map_err(protocol)?;
+                let text = Value::from(event.text.as_str());
+                let mut event = serde_json::to_value(as_dockers(*event)).map_err(protocol)?;
+                event["Text"] = text;
                 show(event, format)?;
             }
             EventLine::Silent(it) => {
@@ -64,6 +71,13 @@ async fn of_cluster(
         }
     }
     is_whole.then_some(()).ok_or_else(|| CliError::Protocol("the events were cut off".to_owned()))
+}
+
+/// The time, what has happened, and who has asked for it.
+fn sentence_line(event: &v1::Event) -> String {
+    let time = local_time::rfc3339(Timestamp::from_rfc3339(&event.time).unwrap_or_default(), false);
+    let author = event.author.as_ref().map(|author| format!(" (by {author})"));
+    format!("{time}  {}{}\n", event.text, author.unwrap_or_default())
 }
 
 /// Whose clock has given the event its time.

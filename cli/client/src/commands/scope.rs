@@ -188,7 +188,7 @@ fn of_events(args: &EventsArgs) -> Scope {
 /// Whether `events` shows those of one daemon, as Docker's client does.
 pub(super) fn are_local_events(args: &EventsArgs) -> bool {
     let is_plain = args.service.is_none() && args.stack.is_none() && args.node.is_none();
-    args.local || (is_plain && program_name() == "docker")
+    args.local || (is_plain && !args.important && program_name() == "docker")
 }
 
 #[cfg(test)]

@@ -35,6 +35,9 @@ pub struct EventsQuery {
     pub node: Option<String>,
     /// The filters of Docker's `GET /events`, such as `{"type":["service","task"]}`.
     pub filters: Option<String>,
+    /// Only changes and trouble. It leaves out the routine of containers, images, tasks and scheduled runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub important: bool,
 }
 
 /// One line of [`EVENTS`].
@@ -75,6 +78,24 @@ pub struct Event {
     pub node_id: Option<String>,
     /// That node's name.
     pub node: Option<String>,
+    /// What has happened, in whole sentences for people. The wording may change, so programs read the other fields.
+    #[serde(default)]
+    pub text: String,
+    #[serde(default)]
+    pub tone: Tone,
+}
+
+/// Whether an event is good or bad news.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Tone {
+    #[default]
+    Neutral,
+    Good,
+    Warning,
+    Bad,
 }
 
 /// A node whose part of an answer is missing or cut off.

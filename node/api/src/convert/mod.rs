@@ -23,6 +23,7 @@ mod oddities;
 mod resources;
 pub(crate) mod route;
 pub(crate) mod secret;
+pub(crate) mod sentences;
 pub(crate) mod service;
 mod service_networks;
 mod service_settings;

@@ -64,7 +64,8 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
         let text = format!("the query has more than {QUERY_BYTES_MAX} bytes: use fewer filters");
         return Err(ApiError::bad_request(text));
     }
-    let EventsQuery { since, until, tail, follow, service, stack, node, filters } = query(&uri)?;
+    let EventsQuery { since, until, tail, follow, service, stack, node, filters, important } =
+        query(&uri)?;
     if tail > Some(TAIL_EVENTS_MAX) {
         let reason = format!("it is above {TAIL_EVENTS_MAX}: leave it out to get all events");
         return Err(ApiError::field("tail", reason));
@@ -79,6 +80,7 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
         follow,
         service,
         stack,
+        important,
         visible_to: restriction(&api),
         ..Query::default()
     };

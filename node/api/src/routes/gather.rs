@@ -3,6 +3,7 @@
 //! A node speaks only for itself: its name is added here, and only managers are believed about the cluster's objects.
 
 use super::peers::{self, Answer, Peer};
+use crate::convert::sentences::{self, Sentence};
 use crate::state::Api;
 use crate::time::{now, rfc3339};
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt as _};
@@ -212,6 +213,11 @@ impl Gathering {
                 (id, id.map(|id| peers::name(&self.peers, id)))
             }
         };
+        let node_name = |id: NodeId| {
+            self.peers.iter().find(|peer| peer.id == Some(id)).map(|peer| peer.name.clone())
+        };
+        let place = node_id.and_then(node_name);
+        let Sentence { text, tone } = sentences::tell(&event, place.as_deref(), &node_name);
         let action = event.full_action();
         wire::Event {
             time: rfc3339(event.time),
@@ -223,6 +229,8 @@ impl Gathering {
             author: event.author.as_deref().map(str::to_owned),
             node_id: node_id.map(|id| id.to_string()),
             node,
+            text,
+            tone,
         }
     }
 }

@@ -36,6 +36,8 @@ pub struct Query {
     /// because their attributes are labels, which any image can set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visible_to: Option<Access>,
+    /// Only changes and trouble.
+    pub important: bool,
 }
 
 /// One part of a node's answer.
@@ -63,8 +65,27 @@ impl Query {
             && self.service.iter().all(|it| is_about(EventType::Service, SERVICE_NAME_LABEL, it))
             && self.stack.iter().all(|it| is_about(EventType::Stack, STACK_LABEL, it))
             && is_in_scope
+            && (!self.important || is_important(event))
             && self.visible_to.as_ref().is_none_or(|access| access.sees(stack_of(event)))
             && event.matches(&self.filters)
+    }
+}
+
+/// Whether somebody who asks what happened last night wants to read of it. All else is routine, or follows from such an event.
+fn is_important(event: &Event) -> bool {
+    let action = event.action.as_str();
+    match event.kind {
+        EventType::Container => matches!(action, "oom" | "health_status: unhealthy"),
+        EventType::Image | EventType::Builder => false,
+        EventType::Volume | EventType::Network => event.scope == Scope::Swarm,
+        EventType::Task => matches!(action, "run" | "crashed" | "failed" | "rejected" | "orphaned"),
+        EventType::Service => event.author.is_some() || !event.attributes.contains_key("run.new"),
+        EventType::Daemon
+        | EventType::Node
+        | EventType::Secret
+        | EventType::Config
+        | EventType::Stack
+        | EventType::Condition => true,
     }
 }
 

@@ -1,0 +1,241 @@
+//! The sentences for the beginning and the end of each kind of condition.
+//!
+//! A condition also ends when its object is removed, or when it is only old. So the sentence for an end says that the
+//! trouble is over, and does not promise that all is well.
+
+use super::facts::{Facts, Told};
+use shoal_model::condition::{ConditionKind as Kind, Subject};
+use shoal_wire::v1::event::Tone;
+
+pub(super) fn tell(facts: &Facts<'_>) -> Option<Told> {
+    let kind = facts.get("kind")?;
+    let (_, begin, end) = SENTENCES.iter().find(|row| row.0.as_str() == kind)?;
+    let (tone, text) = match (facts.action(), facts.get("severity")) {
+        ("begin", Some("critical")) => (Tone::Bad, begin),
+        ("begin", Some("notice")) => (Tone::Neutral, begin),
+        ("end", Some("notice")) => (Tone::Neutral, end),
+        ("begin", _) => (Tone::Warning, begin),
+        ("end", _) => (Tone::Good, end),
+        _ => return None,
+    };
+    let is_of_cluster = facts.event.actor_id == format!("{kind}/{}", Subject::Cluster);
+    let data = if is_of_cluster { "the cluster's state" } else { "volume NAME" };
+    Some((tone, text.replace("DATA", data).replace("NAME", facts.name())))
+}
+
+/// `NAME` stands for the name of the condition's subject, and `DATA` for a volume or the cluster's state.
+const SENTENCES: &[(Kind, &str, &str)] = &[
+    (
+        Kind::QuorumLost,
+        "The managers have lost their quorum, so nothing in the cluster can be changed.",
+        "The managers have a quorum again.",
+    ),
+    (
+        Kind::QuorumFragile,
+        "The cluster would lose its quorum if one more manager failed.",
+        "The quorum is no longer at risk.",
+    ),
+    (Kind::NodeDown, "Node NAME is down.", "Node NAME is no longer reported as down."),
+    (
+        Kind::DiskLow,
+        "The disk of node NAME is nearly full.",
+        "The disk of node NAME is no longer nearly full.",
+    ),
+    (
+        Kind::MemoryLow,
+        "Node NAME is running out of memory.",
+        "Node NAME is no longer short of memory.",
+    ),
+    (
+        Kind::MeshPathBroken,
+        "Some nodes can't reach each other over the cluster's network.",
+        "No path between running nodes is broken any more.",
+    ),
+    (
+        Kind::ReplicasMissing,
+        "Service NAME has fewer replicas than it should.",
+        "Service NAME is no longer missing replicas.",
+    ),
+    (Kind::CrashLoop, "Service NAME keeps crashing.", "Service NAME has stopped crashing."),
+    (
+        Kind::OutOfMemory,
+        "A task of service NAME was killed because it ran out of memory.",
+        "The warning that service NAME ran out of memory has ended.",
+    ),
+    (
+        Kind::UpdateStuck,
+        "The update of service NAME is not making progress.",
+        "The update of service NAME is no longer stuck.",
+    ),
+    (
+        Kind::UpdateRolledBack,
+        "An update of service NAME failed and led to a rollback.",
+        "The warning about the rollback of service NAME has ended.",
+    ),
+    (Kind::JobFailed, "Job NAME has failed.", "Job NAME is no longer reported as failed."),
+    (
+        Kind::JobHanging,
+        "Job NAME can't start, or is taking too long.",
+        "Job NAME is no longer hanging.",
+    ),
+    (
+        Kind::JobMissed,
+        "Job NAME missed a run, or began it late.",
+        "The warning about a missed run of job NAME has ended.",
+    ),
+    (
+        Kind::CertificateNotRenewed,
+        "The certificate for NAME has not been issued or renewed.",
+        "The certificate for NAME is no longer overdue.",
+    ),
+    (
+        Kind::BackupLate,
+        "The backup of DATA is late or has failed.",
+        "The backup of DATA is no longer late.",
+    ),
+    (
+        Kind::CopyLate,
+        "Volume NAME has too few recent standby copies.",
+        "Volume NAME is no longer short of standby copies.",
+    ),
+    (
+        Kind::AlertsUndelivered,
+        "Alerts are not reaching one of their receivers.",
+        "Alerts are no longer held up.",
+    ),
+    (
+        Kind::Disconnected,
+        "This node has no contact with its cluster.",
+        "This node is in contact with its cluster again.",
+    ),
+    (
+        Kind::Unhealthy,
+        "Container NAME is failing its health check.",
+        "Container NAME is no longer failing its health check.",
+    ),
+    (
+        Kind::AutomationStalled,
+        "Service NAME can't be scaled automatically, or can't follow its tag.",
+        "The automation of service NAME is no longer stalled.",
+    ),
+    (
+        Kind::CopiesSplit,
+        "The standby copies of volume NAME and of the volumes used with it are not from the same moment.",
+        "The standby copies of volume NAME are no longer out of step with the others.",
+    ),
+    (
+        Kind::FailoverNotArmed,
+        "Volume NAME would not fail over automatically if its node died.",
+        "The warning that volume NAME would not fail over has ended.",
+    ),
+    (
+        Kind::WritesSetAside,
+        "Volume NAME failed over, and its latest writes may have stayed on the old node.",
+        "The notice about the failover of volume NAME has ended.",
+    ),
+    (
+        Kind::RehearsalFailed,
+        "The test restore of volume NAME has failed or is overdue.",
+        "The test restore of volume NAME is no longer failed or overdue.",
+    ),
+    (
+        Kind::VolumeRoomLow,
+        "Volume NAME is running out of room.",
+        "Volume NAME is no longer short of room.",
+    ),
+    (
+        Kind::VolumeInDoubt,
+        "A node may have newer data of volume NAME than the cluster knows of.",
+        "There is no longer any doubt about which data of volume NAME counts.",
+    ),
+    (
+        Kind::RepositoryDamaged,
+        "The backup repository of DATA is damaged.",
+        "The backup repository of DATA is no longer reported as damaged.",
+    ),
+    (
+        Kind::RepositoryUnchecked,
+        "The backup repository of DATA could not be checked.",
+        "The check of the backup repository of DATA is no longer overdue.",
+    ),
+    (
+        Kind::BackupTooSmall,
+        "The last backup of DATA is empty, or much smaller than expected.",
+        "The backup of DATA is no longer reported as too small.",
+    ),
+    (
+        Kind::BackupSplit,
+        "Volume NAME is not backed up at the same moment as the volumes used with it.",
+        "The backup of volume NAME is no longer out of step with the others.",
+    ),
+    (
+        Kind::BackupPauseLong,
+        "The backup of volume NAME pauses its tasks for a long time.",
+        "The backup of volume NAME no longer pauses its tasks for too long.",
+    ),
+    (
+        Kind::NotBackedUp,
+        "Volume NAME is being written to, and has no backups.",
+        "The notice that volume NAME has no backups has ended.",
+    ),
+    (
+        Kind::ClusterRehearsalFailed,
+        "The test restore of the cluster's state has failed or is overdue.",
+        "The test restore of the cluster's state is no longer failed or overdue.",
+    ),
+    (
+        Kind::AnonymousVolume,
+        "Service NAME keeps data in an anonymous volume, which is lost when its task is replaced.",
+        "Service NAME no longer keeps data in an anonymous volume.",
+    ),
+    (
+        Kind::SecondWriter,
+        "Service NAME writes to a volume that another service also writes to.",
+        "The notice that service NAME shares a volume has ended.",
+    ),
+    (
+        Kind::RouteClosed,
+        "A route in the Traefik labels of service NAME is closed to visitors.",
+        "The Traefik labels of service NAME no longer leave a route closed.",
+    ),
+    (
+        Kind::RoutesUnreviewed,
+        "Nobody has reviewed the routes that Traefik's labels open.",
+        "The routes that Traefik's labels open no longer need a review.",
+    ),
+    (
+        Kind::RouteFailing,
+        "Many requests to service NAME are failing.",
+        "Requests to service NAME are no longer failing in large numbers.",
+    ),
+    (
+        Kind::RouteUnanswered,
+        "No task of service NAME answers on the port of its route.",
+        "The route of service NAME is no longer unanswered.",
+    ),
+    (
+        Kind::RoutePortsClosed,
+        "Visitors can't reach port 80 or 443 of an ingress node.",
+        "The ports of the ingress nodes are no longer reported as closed.",
+    ),
+    (
+        Kind::FloatingAddressFailing,
+        "A floating address does not lead to a working node.",
+        "No floating address is failing any more.",
+    ),
+    (
+        Kind::DnsNameTaken,
+        "The host name of a route has DNS records that the cluster does not own.",
+        "No other DNS records are in the way of the routes any more.",
+    ),
+    (
+        Kind::DnsRecordsFailing,
+        "The DNS records of the routes can't be kept up to date.",
+        "The DNS records of the routes are no longer failing.",
+    ),
+    (
+        Kind::AuditFailing,
+        "The audit log can't be written, or is not reaching one of its receivers.",
+        "The audit log is no longer failing.",
+    ),
+];

@@ -1,0 +1,67 @@
+//! The parts of an event that sentences are made of.
+
+use shoal_model::NodeId;
+use shoal_model::event::Event;
+use shoal_wire::v1::event::Tone;
+
+/// As many digits of an id as Docker shows.
+const SHORT_ID_DIGITS: usize = 12;
+
+/// One or more whole sentences, and their tone.
+pub(super) type Told = (Tone, String);
+
+/// An event, and the names of the nodes.
+pub(super) struct Facts<'a> {
+    pub(super) event: &'a Event,
+    /// The node that it happened on or to, unless that is gone or there is no cluster.
+    pub(super) node: Option<&'a str>,
+    pub(super) node_name: &'a dyn Fn(NodeId) -> Option<String>,
+}
+
+impl Facts<'_> {
+    pub(super) fn action(&self) -> &str {
+        &self.event.action
+    }
+
+    /// An attribute that is not empty.
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        self.event.attributes.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// The object's name, or the beginning of its id if it has none.
+    pub(super) fn name(&self) -> &str {
+        short(self.get("name").unwrap_or(&self.event.actor_id))
+    }
+
+    /// ` on node NAME`, or nothing.
+    pub(super) fn on_node(&self) -> String {
+        self.node.map(|node| format!(" on node {node}")).unwrap_or_default()
+    }
+
+    /// ` with exit code N`, or nothing.
+    pub(super) fn with_exit_code(&self) -> String {
+        self.get("exitCode").map(|code| format!(" with exit code {code}")).unwrap_or_default()
+    }
+
+    /// Replaces the ids of nodes, which a text has in backticks, by their names.
+    pub(super) fn with_node_names(&self, text: &str) -> String {
+        let named = |part: &str| {
+            part.parse().ok().and_then(self.node_name).unwrap_or_else(|| part.to_owned())
+        };
+        Vec::from_iter(text.split('`').map(named)).join("`")
+    }
+}
+
+/// An image's name without its digest. Of a name that is only a digest, or a container's id, the beginning.
+pub(super) fn short(name: &str) -> &str {
+    let name = name.split_once('@').map_or(name, |(name, _)| name);
+    let digits = name.strip_prefix("sha256:").unwrap_or(name);
+    let is_id = digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    digits.get(..SHORT_ID_DIGITS).filter(|_| is_id).unwrap_or(name)
+}
+
+/// Makes the first letter a capital.
+pub(super) fn capitalized(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
+}

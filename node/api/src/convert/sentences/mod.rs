@@ -1,0 +1,63 @@
+//! Tells an event as a sentence for people, with names in place of ids.
+//!
+//! A sentence is made when the event is answered, from what the caller may see of it, and is never stored. It never has
+//! the command line of an exec, or anything that a task has said.
+
+mod cluster;
+mod conditions;
+mod facts;
+mod local;
+#[cfg(test)]
+mod tests;
+
+use facts::{Facts, Told};
+use shoal_model::NodeId;
+use shoal_model::event::{Event, EventType, Scope};
+use shoal_wire::v1::event::Tone;
+
+/// What happened, and whether that is good or bad news.
+pub(crate) struct Sentence {
+    pub(crate) text: String,
+    pub(crate) tone: Tone,
+}
+
+/// The sentence of an event. `node` is the name of the node that it happened on, and `node_name` knows all present nodes.
+pub(crate) fn tell(
+    event: &Event,
+    node: Option<&str>,
+    node_name: &dyn Fn(NodeId) -> Option<String>,
+) -> Sentence {
+    let facts = Facts { event, node, node_name };
+    let (tone, text) = known(&facts).unwrap_or_else(|| unknown(&facts));
+    Sentence { text, tone }
+}
+
+fn known(facts: &Facts<'_>) -> Option<Told> {
+    match (facts.event.kind, facts.event.scope) {
+        (EventType::Condition, _) => conditions::tell(facts),
+        (EventType::Stack, _) => cluster::stack(facts),
+        (EventType::Service, _) => cluster::service(facts),
+        (EventType::Task, _) => cluster::task(facts),
+        (EventType::Node, _) => cluster::node(facts),
+        (EventType::Volume, Scope::Swarm) => cluster::volume(facts),
+        (EventType::Secret | EventType::Config, _) | (EventType::Network, Scope::Swarm) => {
+            cluster::object(facts)
+        }
+        (EventType::Container, _) => local::container(facts),
+        (EventType::Daemon, _) => local::daemon(facts),
+        (EventType::Image | EventType::Volume | EventType::Network | EventType::Builder, _) => {
+            local::object(facts)
+        }
+    }
+}
+
+/// For an event that a node of a newer version has recorded.
+fn unknown(facts: &Facts<'_>) -> Told {
+    let words = [facts.get("kind").unwrap_or_default(), facts.action()].join(" ").replace('_', " ");
+    let what = match facts.event.kind {
+        EventType::Condition => facts.name().to_owned(),
+        kind => format!("{} {}", kind.as_str(), facts.name()),
+    };
+    let (words, what) = (words.trim(), what.trim());
+    (Tone::Neutral, format!("The event \"{words}\" happened to {what}{}.", facts.on_node()))
+}
