@@ -41,6 +41,9 @@ pub(crate) struct Route {
 
 impl Route {
     /// Marks a route whose answer can hold a token, a key, or anything about a mounted secret. A caller with a limit is refused it.
+    ///
+    /// The routes by which an admin makes an invitation, an access token or a receiver of alerts are not marked. The
+    /// dashboard needs them, and each answers only with what that request has made.
     pub(crate) fn secret(self) -> Self {
         Self { is_secret: true, ..self }
     }

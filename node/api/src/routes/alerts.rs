@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         // The host name of a receiver may be all that protects it.
         v1(&wire::RECEIVERS, ReadSensitive.admin(), receivers),
-        v1(&wire::ADD_RECEIVER, Write.admin(), add_receiver).secret(),
+        v1(&wire::ADD_RECEIVER, Write.admin(), add_receiver),
         v1(&wire::REMOVE_RECEIVER, Write.admin(), remove_receiver),
         v1(&wire::TEST_RECEIVER, Write.admin(), test_receiver),
         v1(&wire::SILENCES, Read.admin(), silences),
