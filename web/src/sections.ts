@@ -14,7 +14,12 @@ const Jobs = lazy(() => import("./pages/jobs"), "Jobs");
 const AllEvents = lazy(() => import("./pages/lists"), "AllEvents");
 const Images = lazy(() => import("./pages/lists"), "Images");
 const Networks = lazy(() => import("./pages/lists"), "Networks");
-const Secrets = lazy(() => import("./pages/lists"), "Secrets");
+const Secrets = lazy(() => import("./pages/secrets"), "Secrets");
+const SecretPage = lazy(() => import("./pages/secrets"), "SecretPage");
+const Alerts = lazy(() => import("./pages/alerts"), "Alerts");
+const People = lazy(() => import("./pages/people"), "People");
+const PersonPage = lazy(() => import("./pages/people"), "PersonPage");
+const Audit = lazy(() => import("./pages/audit"), "Audit");
 const Machine = lazy(() => import("./pages/node"), "Machine");
 const NodePage = lazy(() => import("./pages/node"), "NodePage");
 const Nodes = lazy(() => import("./pages/node"), "Nodes");
@@ -54,6 +59,8 @@ const NETWORKS: Section = { path: "networks", link: ["networks", "Networks"], li
 const EVENTS: Section = { path: "events", link: ["events", "Events"], list: AllEvents };
 
 const watching = (sections: Section[]) => sections.map((it) => ({ ...it, watches: true }));
+const forAdmins = (sections: Section[]) =>
+  sections.map((it): Section => ({ ...it, needs: "admin" }));
 
 const CLUSTER: Record<string, Section[]> = {
   "": [OVERVIEW, EVENTS],
@@ -69,9 +76,14 @@ const CLUSTER: Record<string, Section[]> = {
     { path: "nodes", link: ["nodes", "Nodes"], list: Nodes, one: NodePage },
     { path: "volumes", link: ["volumes", "Volumes"], list: Volumes },
     NETWORKS,
-    { path: "secrets", link: ["secrets", "Secrets"], list: Secrets },
+    { path: "secrets", link: ["secrets", "Secrets"], list: Secrets, one: SecretPage },
   ]),
-  "This node": [CONTAINERS, IMAGES].map((section) => ({ ...section, needs: "admin" })),
+  Team: forAdmins([
+    { path: "alerts", link: ["alerts", "Alerts"], list: Alerts },
+    { path: "people", link: ["people", "People"], list: People, one: PersonPage },
+    { path: "audit", link: ["audit", "Audit"], list: Audit },
+  ]),
+  "This node": forAdmins([CONTAINERS, IMAGES]),
 };
 
 const ENGINE: Record<string, Section[]> = {

@@ -90,16 +90,3 @@ export const renew = (host: string): Action => ({
   command: () => ["cert", "renew", host],
   run: () => v1("post", "/certificates/{name}/renew", { name: host }),
 });
-
-export const silence = ({ Kind, Subject }: V1["Condition"]): Action<"hours"> => ({
-  verb: "Silence",
-  object: `${Kind} of ${Subject.Name}`,
-  needs: "admin",
-  text: "No alert is sent for it meanwhile. It stays on this page.",
-  fields: { hours: { label: "Hours", type: "number", initial: "2" } },
-  command: ({ hours }) => ["alert", "silence", `--kind=${Kind}`, `--for=${hours}h`, Subject.Name],
-  async run({ hours }) {
-    const body = { Kind, Subject: Subject.Name, Seconds: 3600 * Number(hours) };
-    await v1("post", "/silences", { body });
-  },
-});

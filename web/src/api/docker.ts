@@ -126,7 +126,14 @@ export interface Node extends Stored<NodeSpec> {
 }
 
 /** A secret or a config, without its data. */
-export interface Secret extends Stored<{ Name: string; Labels: Labels }> {
+export interface SecretSpec {
+  Name: string;
+  Labels: Labels;
+  /** In Base64. A secret never has it in an answer. */
+  Data?: string;
+}
+
+export interface Secret extends Stored<SecretSpec> {
   Shoal: { Revision: number };
 }
 

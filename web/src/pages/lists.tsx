@@ -1,8 +1,7 @@
-// Images, networks, secrets and events: the pages that are one list.
+// Images, networks and events: the pages that are one list.
 
 import { remove } from "../actions/object";
-import { ifAllowed } from "../api/client";
-import type { Image, Network, Secret, Service } from "../api/docker";
+import type { Image, Network } from "../api/docker";
 import { bytes, shortId, sortedBy } from "../format";
 import { Events } from "../parts/events";
 import { usedBy } from "../parts/links";
@@ -95,51 +94,6 @@ export function Networks() {
             />
           )}
         </Loaded>
-      </Card>
-    </Page>
-  );
-}
-
-function uses({ Spec }: Service, id: string) {
-  const { Secrets, Configs } = Spec.TaskTemplate.ContainerSpec;
-  return Secrets?.some((it) => it.SecretID === id) || Configs?.some((it) => it.ConfigID === id);
-}
-
-export function Secrets() {
-  const { secret, config } = cluster.use();
-  const rows = [
-    ...Array.from(secret.values(), (it) => ({ ...it, kind: "secret" as const })),
-    ...Array.from(config.values(), (it) => ({ ...it, kind: "config" as const })),
-  ];
-  const users = ({ ID }: Secret) => usedBy((service) => uses(service, ID));
-  return (
-    <Page title="Secrets and configs" summary="Their data is never shown here.">
-      <Card>
-        <Table
-          rows={sortedBy(rows, (it) => it.Spec.Name)}
-          keyOf={(it) => it.ID}
-          filter="Filter secrets and configs"
-          empty={{
-            icon: "secrets",
-            title: "No secrets or configs yet",
-            text: "A secret reaches only the nodes whose tasks need it.",
-            command: ifAllowed("admin", "shoal secret create password ./password.txt"),
-          }}
-          columns={[
-            { title: "Name", value: (it) => it.Spec.Name, cell: (it) => <b>{it.Spec.Name}</b> },
-            { title: "Kind", value: (it) => it.kind },
-            { title: "Version", class: "wide", value: (it) => it.Shoal.Revision },
-            { title: "Changed", class: "wide", cell: (it) => <When time={it.UpdatedAt} /> },
-            { title: "Used by", class: "wide", cell: users },
-            {
-              title: "",
-              cell: (it) =>
-                !users(it) && (
-                  <Do action={remove(it.kind, it.Spec.Name, it.ID, stackIn(it.Spec.Labels))} />
-                ),
-            },
-          ]}
-        />
       </Card>
     </Page>
   );

@@ -1,7 +1,7 @@
 // What is wrong, each with the command that helps.
 
 import { useState } from "preact/hooks";
-import { silence } from "../actions/object";
+import { silence } from "../actions/alert";
 import { may, toChange, type V1 } from "../api/client";
 import { number, sentence } from "../format";
 import { SEVERITY_TONES } from "../state/objects";

@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import { onPort, type V1 } from "../api/client";
 import { loginFailure, logInWith, logOut, providers } from "../api/login";
 import { useLoad } from "../state/load";
+import { describeGrant } from "../state/objects";
 import { Card, Empty, Failure, Skeleton } from "../ui/layout";
 import { Command } from "../ui/text";
 
@@ -76,9 +77,7 @@ export const NoGrants = ({ caller }: { caller: V1["Whoami"] }) => (
 
 export function Account({ caller }: { caller: V1["Whoami"] }) {
   const [failure, setFailure] = useState<Error>();
-  const grants = caller.Grants.map(({ Role, Stacks }) =>
-    Stacks.length ? `${Role} of ${Stacks.join(", ")}` : Role,
-  );
+  const grants = caller.Grants.map(describeGrant);
   return (
     <section class="account" aria-label="Account">
       <div>

@@ -119,3 +119,6 @@ const CONTAINER_TONES: Record<string, Tone> = {
 
 export const containerState = (id: string, word: string) =>
   trouble(id) ?? state(CONTAINER_TONES[word] ?? "idle", word);
+
+export const describeGrant = ({ Role, Stacks }: V1["Grant"]) =>
+  Stacks.length ? `${Role} of ${Stacks.join(", ")}` : Role;

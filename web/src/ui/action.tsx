@@ -226,7 +226,7 @@ const HandedOver = (props: Handover & { title: string; onClose(): void }) => (
           <Prose text={text} />
         </Note>
       ))}
-      {props.value && <Command line={props.value} />}
+      {props.value && <Command line={props.value} elsewhere />}
       <footer class="row">
         <button type="button" class="primary" autofocus onClick={props.onClose}>
           Done

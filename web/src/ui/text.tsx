@@ -43,10 +43,10 @@ export function Meter({ share, tone, plain }: { share: number; tone?: Tone; plai
   );
 }
 
-/** A command to copy. Its `shoal` is replaced by the words that reach the same daemon. */
-export function Command({ line }: { line: string }) {
+/** A command to copy. Its `shoal` is replaced by the words that reach the same daemon, unless it is run `elsewhere`. */
+export function Command({ line, elsewhere }: { line: string; elsewhere?: boolean }) {
   const [copied, setCopied] = useState("");
-  const start = typeof session.value === "object" ? session.value.Command : "shoal";
+  const start = typeof session.value === "object" && !elsewhere ? session.value.Command : "shoal";
   const rest = printable(line).replace(/^shoal(?= )/, "");
   const prefix = line.startsWith("shoal ") ? start : "";
   const text = prefix + rest;

@@ -1,0 +1,179 @@
+// The users and tokens that may come in through the access port, with their roles and logins.
+
+import {
+  createToken,
+  endLogin,
+  grant,
+  invite,
+  inviteAgain,
+  openPort,
+  removeIdentity,
+  revoke,
+} from "../actions/identity";
+import { ApiError, v1, type V1 } from "../api/client";
+import { counted, printable, sentence } from "../format";
+import { AuditRecords } from "../parts/audit";
+import { Link } from "../parts/links";
+import { useLoad } from "../state/load";
+import { describeGrant } from "../state/objects";
+import { href } from "../state/route";
+import { Do } from "../ui/action";
+import { Card, type EmptyProps, Facts, Loaded, Missing, Note, Page } from "../ui/layout";
+import { Table } from "../ui/table";
+import { When } from "../ui/text";
+
+type Identity = V1["Identity"];
+
+const REFRESH = { everyMs: 10_000 };
+
+const KINDS = {
+  person: "A person",
+  token: "A token for CI jobs and scripts",
+  oidc: "People or jobs that log in through a provider",
+} satisfies Record<V1["IdentityKind"], string>;
+
+const NO_USERS: EmptyProps = {
+  icon: "people",
+  title: "No users yet",
+  text: "Only those who are root on a manager can use this cluster. Invite a colleague to give them a role in some stacks.",
+};
+
+const NO_TOKENS: EmptyProps = {
+  icon: "secrets",
+  title: "No tokens",
+  text: "A token lets a CI job or a script deploy some stacks.",
+};
+
+export function People() {
+  const port = useLoad("port", (signal) => v1("get", "/access", { signal }), REFRESH).data;
+  const users = useLoad("users", (signal) => v1("get", "/users", { signal }), REFRESH);
+  const tokens = useLoad("tokens", (signal) => v1("get", "/access-tokens", { signal }), REFRESH);
+  const isOpen = port?.Open;
+  return (
+    <Page
+      title="People"
+      summary={port?.URL && `They come in through the access port, at ${port.URL}`}
+      actions={port && !isOpen && <Do action={openPort} text="Open the access port" primary />}
+    >
+      {port && !isOpen && (
+        <Note tone="idle">
+          The access port is closed. Users and tokens come in through it, so open it first.
+        </Note>
+      )}
+      <Card title="Users" aside={isOpen && <Do action={invite} text="Invite a person" primary />}>
+        <Loaded from={users}>{(rows) => <Identities rows={rows} empty={NO_USERS} />}</Loaded>
+      </Card>
+      <Card title="Tokens" aside={isOpen && <Do action={createToken} text="New token" />}>
+        <Loaded from={tokens}>{(rows) => <Identities rows={rows} empty={NO_TOKENS} />}</Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+function logins({ Logins }: Identity) {
+  const used = Logins.filter((it) => it.Kind !== "invitation" && it.Kind !== "link").length;
+  return used || !Logins.length ? counted(used, "login") : "Invited";
+}
+
+const expiry = (time: string | null | undefined) => (time ? <When time={time} /> : "Never");
+
+const Identities = ({ rows, empty }: { rows: Identity[]; empty: EmptyProps }) => (
+  <Table
+    rows={rows}
+    keyOf={(it) => it.Name}
+    empty={empty}
+    columns={[
+      { title: "Name", value: (it) => it.Name, cell: (it) => <Link to="people" name={it.Name} /> },
+      { title: "Roles", value: (it) => it.Grants.map(describeGrant).join("; ") },
+      empty === NO_USERS && { title: "Logins", class: "wide", value: logins },
+      { title: "Expires", class: "wide", cell: (it) => expiry(it.ExpiresAt) },
+      { title: "", cell: (it) => <Do action={removeIdentity(it)} /> },
+    ]}
+  />
+);
+
+export function PersonPage({ name }: { name: string }) {
+  const found = useLoad(name, (signal) => v1("get", "/users/{name}", { name, signal }), REFRESH);
+  if (found.error instanceof ApiError && found.error.status === 404) {
+    return <Missing kind="user or token" name={name} />;
+  }
+  const identity = found.data;
+  return (
+    <Page
+      title={name}
+      parents={{ People: href("people") }}
+      summary={identity && KINDS[identity.Kind]}
+      actions={identity && <Do action={removeIdentity(identity)} />}
+    >
+      <Loaded from={found}>
+        {(identity) => (
+          <>
+            <Card>
+              <Facts facts={facts(identity)} />
+            </Card>
+            <Grants identity={identity} />
+            {identity.Kind !== "token" && <Logins identity={identity} />}
+          </>
+        )}
+      </Loaded>
+      <AuditRecords user={name} />
+    </Page>
+  );
+}
+
+const facts = ({ CreatedAt, ExpiresAt, Claims }: Identity) => ({
+  Created: <When time={CreatedAt} />,
+  Expires: expiry(ExpiresAt),
+  "The provider must say": Object.entries(Claims ?? {}).map((it) => printable(it.join(" = "))),
+});
+
+const Grants = ({ identity }: { identity: Identity }) => (
+  <Card title="Roles" aside={<Do action={grant(identity)} text="Grant a role" />}>
+    <Table
+      rows={identity.Grants}
+      keyOf={describeGrant}
+      empty={{ icon: "secrets", title: "No role", text: "Without one, it sees nothing." }}
+      columns={[
+        { title: "Role", value: (it) => sentence(describeGrant(it)) },
+        { title: "Host names", value: (it) => it.Hosts.join(", ") },
+        { title: "Ports", class: "wide", value: (it) => it.Ports.join(", ") },
+        { title: "", cell: (it) => <Do action={revoke(identity, it)} /> },
+      ]}
+    />
+  </Card>
+);
+
+const LOGINS = {
+  certificate: "A computer",
+  token: "A token",
+  session: "A browser or a job",
+  invitation: "An invitation that has not been used",
+  link: "A link for a browser that has not been used",
+} satisfies Record<V1["LoginKind"], string>;
+
+const Logins = ({ identity }: { identity: Identity }) => (
+  <Card
+    title="Logins"
+    aside={
+      identity.Kind === "person" && (
+        <Do action={inviteAgain(identity)} text="Invite another computer" />
+      )
+    }
+  >
+    <Table
+      rows={identity.Logins}
+      keyOf={(it) => it.ID}
+      empty={{ icon: "people", title: "Not logged in anywhere" }}
+      columns={[
+        {
+          title: "Login",
+          cell: (it) =>
+            printable([LOGINS[it.Kind], it.Device, it.Subject].filter(Boolean).join(", ")),
+        },
+        { title: "Began", class: "wide", cell: (it) => <When time={it.CreatedAt} /> },
+        { title: "Expires", cell: (it) => expiry(it.ExpiresAt) },
+        { title: "", cell: (it) => <Do action={endLogin(identity, it)} /> },
+      ]}
+    />
+  </Card>
+);

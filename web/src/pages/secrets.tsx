@@ -1,0 +1,114 @@
+// Secrets and configs. The data of a secret is written here, and never read.
+
+import { remove } from "../actions/object";
+import { createSecret, type SecretKind, textOf, updateSecret, usesSecret } from "../actions/secret";
+import { docker, may, toChange } from "../api/client";
+import type { Secret } from "../api/docker";
+import { printable, sentence, sortedBy } from "../format";
+import { Link, usedBy } from "../parts/links";
+import { cluster } from "../state/cluster";
+import { useLoad } from "../state/load";
+import { stackIn } from "../state/objects";
+import { href } from "../state/route";
+import { Do } from "../ui/action";
+import { Card, Empty, Facts, Loaded, Missing, Page } from "../ui/layout";
+import { Table } from "../ui/table";
+import { When } from "../ui/text";
+
+type Row = Secret & { kind: SecretKind };
+
+function useRows(): Row[] {
+  const { secret, config } = cluster.use();
+  return [
+    ...Array.from(secret.values(), (it) => ({ ...it, kind: "secret" as const })),
+    ...Array.from(config.values(), (it) => ({ ...it, kind: "config" as const })),
+  ];
+}
+
+const users = ({ ID }: Secret) => usedBy((service) => usesSecret(service, ID));
+
+const removal = (it: Row) =>
+  !users(it) && <Do action={remove(it.kind, it.Spec.Name, it.ID, stackIn(it.Spec.Labels))} />;
+
+const replacement = (it: Row) => it.kind === "secret" && <Do action={updateSecret(it.kind, it)} />;
+
+export const Secrets = () => (
+  <Page
+    title="Secrets and configs"
+    summary="You can write a secret here, but nobody can read it back."
+    actions={[
+      <Do action={createSecret("config")} text="New config" />,
+      <Do action={createSecret("secret")} text="New secret" primary />,
+    ]}
+  >
+    <Card>
+      <Table
+        rows={sortedBy(useRows(), (it) => it.Spec.Name)}
+        keyOf={(it) => it.ID}
+        filter="Filter secrets and configs"
+        empty={{
+          icon: "secrets",
+          title: "No secrets or configs yet",
+          text: "A secret reaches only the nodes whose tasks need it.",
+        }}
+        columns={[
+          {
+            title: "Name",
+            value: (it) => it.Spec.Name,
+            cell: (it) => <Link to="secrets" name={it.ID} text={it.Spec.Name} />,
+          },
+          { title: "Kind", class: "wide", value: (it) => it.kind },
+          { title: "Version", class: "wide", value: (it) => it.Shoal.Revision },
+          { title: "Changed", class: "wide", cell: (it) => <When time={it.UpdatedAt} /> },
+          { title: "Used by", class: "wide", cell: users },
+          { title: "", cell: (it) => [replacement(it), removal(it)] },
+        ]}
+      />
+    </Card>
+  </Page>
+);
+
+export function SecretPage({ name }: { name: string }) {
+  const found = useRows().find((it) => it.ID === name || it.Spec.Name === name);
+  if (!found) return <Missing kind="secret or config" name={name} />;
+  const stack = stackIn(found.Spec.Labels);
+  const facts = {
+    Kind: sentence(found.kind),
+    Stack: stack && <Link to="stacks" name={stack} />,
+    Version: found.Shoal.Revision,
+    Changed: <When time={found.UpdatedAt} />,
+    "Used by": users(found) || "No service",
+  };
+  return (
+    <Page
+      title={found.Spec.Name}
+      parents={{ Secrets: href("secrets") }}
+      actions={[replacement(found), removal(found)]}
+    >
+      <Card>
+        <Facts facts={facts} />
+      </Card>
+      {found.kind === "config" && may(toChange(stack)) && <ConfigData config={found} />}
+    </Page>
+  );
+}
+
+function ConfigData({ config: { ID, Version } }: { config: Secret }) {
+  const load = (signal: AbortSignal) => docker<Secret>("GET", `/configs/${ID}`, { signal });
+  const config = useLoad(ID, load, { on: [Version.Index] });
+  const text = config.data && textOf(config.data.Spec.Data ?? "");
+  const edit = config.data && text && <Do action={updateSecret("config", config.data, text)} />;
+  return (
+    <Card title="Data" aside={edit}>
+      <Loaded from={config}>
+        {() =>
+          text ? (
+            <pre class="body config-data">{printable(text)}</pre>
+          ) : (
+            <Empty icon="secrets" title="This is no plain text, so it can't be edited here" />
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,94 @@
+// The newest records of the audit log. The managers search, so a filter reaches all that they keep.
+
+import { useState } from "preact/hooks";
+import type { V1 } from "../api/client";
+import { number, printable, sentence } from "../format";
+import { useJournal } from "../state/journal";
+import { useSettled } from "../state/load";
+import { state, type Tone } from "../state/objects";
+import { Card, Choice, Loaded, Partial, Search } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Badge, When } from "../ui/text";
+
+const RECORDS_MAX = 500;
+
+type AuditRecord = V1["AuditRecord"];
+
+const SHOWN = {
+  All: {},
+  Changes: { kind: "write" },
+  Logins: { kind: "login" },
+  Terminals: { kind: "terminal" },
+  Refused: { outcome: "refused" },
+} as const;
+
+const TONES = {
+  ok: "ok",
+  begun: "busy",
+  unknown: "warn",
+  failed: "warn",
+  refused: "bad",
+} satisfies Record<V1["AuditOutcome"], Tone>;
+
+/** The records of everybody, or of `user`. */
+export function AuditRecords({ user }: { user?: string }) {
+  const [shown, setShown] = useState<keyof typeof SHOWN>("All");
+  const [search, setSearch] = useState({ user: "", object: "" });
+  const settled = useSettled(search);
+  const query = { ...SHOWN[shown], ...settled, ...(user && { user }), tail: RECORDS_MAX };
+  const records = useJournal("/audit", query);
+  const options = Object.keys(SHOWN) as (keyof typeof SHOWN)[];
+  const field = (key: keyof typeof search, label: string) => (
+    <Search
+      label={label}
+      value={search[key]}
+      onInput={(text) => setSearch({ ...search, [key]: text })}
+    />
+  );
+  return (
+    <Card
+      title={user ? "What it has done" : "Records"}
+      aside={<Choice label="Kind of records" options={options} value={shown} onChange={setShown} />}
+    >
+      <div class="toolbar">
+        {!user && field("user", "A user's name")}
+        {field("object", "An object's name")}
+      </div>
+      <Partial nodes={records.silent ?? []} />
+      <Loaded from={records}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            keyOf={(it) => it.ID}
+            empty={{ icon: "audit", title: "No records" }}
+            columns={[
+              { title: "When", cell: (it) => <When time={it.Time} /> },
+              { title: "Who", class: "wide", cell: who },
+              { title: "What", cell: what },
+              { title: "Outcome", cell: outcome },
+              { title: "From", class: "wide", cell: (it) => it.Address ?? `${it.Manager} itself` },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+const who = ({ User, Subject }: AuditRecord) =>
+  printable(Subject ? `${User} (${Subject})` : (User ?? "A stranger"));
+
+const what = (record: AuditRecord) => (
+  <>
+    {sentence(record.Action)} {record.Object && <b>{printable(record.Object)}</b>}
+    {record.Count && ` (${number(record.Count)} times)`}
+    <p class="muted narrow">{who(record)}</p>
+  </>
+);
+
+const outcome = ({ Outcome, Reason }: AuditRecord) => (
+  <>
+    <Badge {...state(TONES[Outcome], Outcome === "ok" ? "done" : Outcome)} />
+    {Reason && <p class="muted">{printable(Reason).replaceAll("_", " ")}</p>}
+  </>
+);

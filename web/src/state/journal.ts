@@ -1,0 +1,56 @@
+// Follows the events or the audit log. Both send their past, say `synced`, and go on with what is new.
+
+import { useEffect, useState } from "preact/hooks";
+import type { Call, V1 } from "../api/client";
+import { follow } from "../api/stream";
+import type { Loading } from "./load";
+import { throttled } from "./observable";
+
+interface Entries {
+  "/events": V1["Event"];
+  "/audit": V1["AuditRecord"];
+}
+
+/** The node from which an entry has come, which is therefore not silent. */
+const origin = (entry: Entries[keyof Entries]) =>
+  "Manager" in entry ? entry.Manager : entry.Scope === "local" && entry.Node;
+
+/** The newest `tail` entries, the newest first, and the nodes whose entries are missing. */
+export function useJournal<R extends keyof Entries>(
+  route: R,
+  query: Call<"get", R>["query"] & { tail: number },
+) {
+  const [shown, setShown] = useState<Loading<Entries[R][]> & { silent?: string[] }>({});
+  useEffect(() => {
+    let entries: Entries[R][] = [];
+    let [synced, stopped] = [false, false];
+    const silent = new Set<string>();
+    const show = throttled(250, () => {
+      entries = entries.slice(-query.tail);
+      if (synced && !stopped) setShown({ data: entries.toReversed(), silent: [...silent] });
+    });
+    setShown({});
+    const stop = follow<keyof Entries>(route, () => ({ query: { ...query, follow: true } }), {
+      open() {
+        [entries, synced] = [[], false];
+        silent.clear();
+      },
+      line(line) {
+        if (line.Type === "synced") synced = true;
+        else if (line.Type === "silent") silent.add(line.Value.Node);
+        else {
+          entries.push(line.Value as Entries[R]);
+          if (synced) silent.delete(origin(line.Value) || "");
+        }
+        show();
+      },
+      broken: (error) => setShown((old) => ({ ...old, error })),
+    });
+    return () => {
+      stopped = true;
+      stop();
+    };
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- `query` is a new object in each render, so its text is compared.
+  }, [route, JSON.stringify(query)]);
+  return shown;
+}
