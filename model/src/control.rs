@@ -18,16 +18,17 @@ mod watch;
 pub use builds::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
-    CanaryView, Deployed, LockedStack, MemberView, NeededBind, Phase, PreviewView, Running,
-    ServiceProgress, StackChange, StackSummary, StackView, Standing, TaskFailure, VersionProgress,
+    CanaryHealth, CanaryView, Deployed, LockedStack, MemberView, NeededBind, Phase, PreviewView,
+    Running, ServiceProgress, StackChange, StackSummary, StackView, Standing, TaskFailure,
+    VersionProgress,
 };
 pub use replacement::{HeldVolume, Pin, Replacement, Rescue};
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use review::{PlannedChange, Review};
 pub use view::{
-    Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, RouteBackend, RouteView,
-    ServiceView, TaskExplanation,
+    Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, RouteBackend, RouteState,
+    RouteView, ServiceView, TaskExplanation,
 };
 pub use watch::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 

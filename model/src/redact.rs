@@ -319,6 +319,7 @@ impl Redact for RouteView {
             backends: self.backends,
             counters: self.counters,
             per_second: self.per_second,
+            state: self.state,
             problems: self.problems.iter().map(|problem| hidden(problem)).collect(),
         }
     }
@@ -543,6 +544,7 @@ impl Redact for ServiceProgress {
             rolled_back: self.rolled_back.as_deref().map(hidden),
             last_failure: self.last_failure.map(failure),
             versions: self.versions,
+            canary_health: self.canary_health,
             warnings: Vec::new(),
         }
     }

@@ -5,9 +5,9 @@ use crate::netfeed::{Traffic, is_ingress_node};
 use crate::rules::task::serves;
 use crate::rules::{Failure, access};
 use crate::store::{Route, State};
-use shoal_model::condition::{ConditionKind, Severity, Subject};
+use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
 use shoal_model::control::request::ListRoutes;
-use shoal_model::control::{RouteBackend, RouteView};
+use shoal_model::control::{RouteBackend, RouteState, RouteView};
 use shoal_model::ingress::TaskCounters;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::route::{RouteSpec, RouteTls};
@@ -23,6 +23,7 @@ impl Handler for ListRoutes {
             is_admin: call.access.is_admin(),
             now: call.context.clock.now(),
             node_problems: node_problems(state, &traffic),
+            has_entrance: state.nodes().any(|node| is_ingress_node(node) && !node.is_down()),
             traffic,
             ready: BTreeMap::new(),
         };
@@ -41,6 +42,8 @@ struct Viewer<'a> {
     now: Timestamp,
     traffic: Traffic,
     node_problems: Vec<String>,
+    /// Some ingress node is up.
+    has_entrance: bool,
     /// The ready tasks of each service are counted once, however many routes it has.
     ready: BTreeMap<ServiceId, u64>,
 }
@@ -69,8 +72,22 @@ impl Viewer<'_> {
                 "service `{name}` has no ready task: `shoal svc explain {name}` says why"
             ));
         }
-        problems.extend(obstacle(state, service, spec));
-        problems.extend(conditions(state, service.id));
+        let obstacle = obstacle(state, service, spec);
+        let conditions = Vec::from_iter(
+            conditions(state, service.id).filter(|found| concerns(state, found, service, spec)),
+        );
+        let issued = certificate.as_ref().and_then(|certificate| certificate.issued.as_ref());
+        let findings = Findings {
+            is_cut_off: !self.has_entrance
+                || obstacle.is_some()
+                || (ready_tasks == 0 && leads_to_tasks(spec)),
+            has_certificate: issued.is_some_and(|issued| issued.not_after >= self.now),
+            has_problems: !problems.is_empty(),
+            conditions: &conditions,
+        };
+        let route_state = findings.state(service, spec);
+        problems.extend(obstacle);
+        problems.extend(conditions.iter().map(|condition| condition.reason().to_owned()));
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
         if let Some(issued) =
             certificate.as_mut().and_then(|certificate| certificate.issued.as_mut())
@@ -88,6 +105,7 @@ impl Viewer<'_> {
             counters: TaskCounters { requests: traffic.requests, errors: traffic.errors },
             per_second: traffic.per_second,
             problems,
+            state: route_state,
         }
     }
 
@@ -109,6 +127,41 @@ impl Viewer<'_> {
     }
 }
 
+/// What is known about one route.
+struct Findings<'a> {
+    /// No request can reach a task.
+    is_cut_off: bool,
+    has_certificate: bool,
+    has_problems: bool,
+    conditions: &'a [&'a Condition],
+}
+
+impl Findings<'_> {
+    fn state(&self, service: &Service, route: &RouteSpec) -> RouteState {
+        let is_critical = |kind: ConditionKind| {
+            self.conditions.iter().any(|it| it.kind == kind && it.severity == Severity::Critical)
+        };
+        if route.is_closed() {
+            RouteState::Closed
+        } else if service.spec.is_scaled_to_zero() && leads_to_tasks(route) {
+            RouteState::Stopped
+        } else if self.is_cut_off
+            || is_critical(ConditionKind::RouteUnanswered)
+            || is_critical(ConditionKind::RoutePortsClosed)
+        {
+            RouteState::Down
+        } else if is_critical(ConditionKind::RouteFailing) {
+            RouteState::Failing
+        } else if route.options.tls == RouteTls::Required && !self.has_certificate {
+            RouteState::NoCertificate
+        } else if self.has_problems || !self.conditions.is_empty() {
+            RouteState::Impaired
+        } else {
+            RouteState::Serving
+        }
+    }
+}
+
 fn ready_tasks(state: &State, id: ServiceId) -> impl Iterator<Item = &Task> {
     let tasks = state.tasks_by_service(id).map(|task| &**task);
     tasks.filter(move |task| task.desired == TaskState::Running && serves(state, task))
@@ -122,14 +175,14 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     let mut lines = Vec::from_iter(missing);
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));
-        lines.extend(conditions(state, service.id));
+        lines.extend(conditions(state, service.id).map(|found| found.reason().to_owned()));
     }
     lines.extend(crate::rules::labels::explain(state, service.id));
     lines
 }
 
-/// The reasons of the conditions that say that visitors of the service get no good answer.
-fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = String> {
+/// The conditions that say that visitors of the service get no good answer.
+fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = &Condition> {
     let found = [
         state.condition(ConditionKind::RouteUnanswered, Subject::Service(id)),
         state.condition(ConditionKind::RouteFailing, Subject::Service(id)),
@@ -137,7 +190,23 @@ fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = String> {
     ];
     let grave =
         found.into_iter().flatten().filter(|condition| condition.severity > Severity::Notice);
-    grave.map(|condition| condition.reason().to_owned())
+    grave.map(|condition| &**condition)
+}
+
+/// Whether one of these [`conditions`] is about `route`. A service has one of each kind, whose reason names the routes.
+fn concerns(state: &State, condition: &Condition, service: &Service, route: &RouteSpec) -> bool {
+    if condition.subject == Subject::Cluster {
+        return true;
+    }
+    let routes = state.routes_of(service.id).map(|other| other.spec);
+    let named = routes.filter(|other| condition.reason().contains(&format!("`{}`", other.key)));
+    let named = Vec::from_iter(named);
+    // A long list is cut. Where no task answers at a port, that holds for all routes to the port.
+    let is_meant = |other: &&RouteSpec| {
+        other.key == route.key
+            || (condition.kind == ConditionKind::RouteUnanswered && other.port == route.port)
+    };
+    leads_to_tasks(route) && (named.is_empty() || named.iter().any(is_meant))
 }
 
 fn leads_to_tasks(route: &RouteSpec) -> bool {

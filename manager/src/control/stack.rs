@@ -9,6 +9,7 @@ use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::Order;
 use crate::rules::deployment::steps::Steps;
 use crate::rules::deployment::{canary, restoration, reversal};
+use crate::rules::judge::canary_health;
 use crate::rules::{Effect, Failure, access, preview, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
@@ -41,6 +42,11 @@ impl Handler for GetProgress {
         if service.canary().is_some() {
             let counters = call.context.netfeeds.traffic().tasks;
             progress.versions = progress::versions(call.state, service, &counters);
+            let judgements = &call.context.judgements;
+            let score = judgements.scores.borrow().get(&service.id).copied().unwrap_or_default();
+            let alarms = judgements.alarms.borrow();
+            let health = canary_health(&progress, score, alarms.services.get(&service.id));
+            progress.canary_health = Some(health);
         }
         Ok(progress)
     }

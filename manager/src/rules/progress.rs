@@ -69,6 +69,7 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         rolled_back: rolled_back.map(|update| update.message.clone()),
         last_failure: last_failure(state, service),
         versions: Vec::new(),
+        canary_health: None,
         warnings: nested.into_iter().chain(unconfirmed_failures(service)).collect(),
     }
 }

@@ -29,6 +29,20 @@ pub struct ServiceProgress {
     /// What the user should know, and only the running tasks could show.
     #[serde(default, with = "Added::<9, 64>")]
     pub warnings: Vec<String>,
+    /// How the canary does, while there is one.
+    #[serde(default, with = "Added::<9, 860>")]
+    pub canary_health: Option<CanaryHealth>,
+}
+
+/// What the leader advises a user who has to decide about a canary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CanaryHealth {
+    /// It is not ready, or has answered too few requests to tell.
+    Unproven,
+    /// It has answered enough requests, and no worse than the stable version.
+    Well,
+    /// It crashes, or fails a large share of its requests, or more of them than the stable version.
+    Failing,
 }
 
 /// One of the two versions that run during a canary.

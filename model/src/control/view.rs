@@ -1,6 +1,7 @@
 //! Stored objects together with what the leader derives from them.
 
 use crate::certificate::Certificate;
+use crate::codec::Added;
 use crate::ingress::TaskCounters;
 use crate::netstate::NetEndpoint;
 use crate::network::{AddressLease, MeshAddress, Network, ServiceVip, WireGuardDescription};
@@ -116,6 +117,29 @@ pub struct RouteView {
     pub per_second: u64,
     /// Sentences on what keeps the route from working.
     pub problems: Vec<String>,
+    #[serde(default, with = "Added::<9, 861>")]
+    pub state: RouteState,
+}
+
+/// What a visitor of a route meets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum RouteState {
+    /// The leader's version is too old to tell.
+    #[default]
+    Unknown,
+    Serving,
+    /// It serves, but has a problem that some visitors may meet.
+    Impaired,
+    /// Browsers refuse it, because its certificate is missing or has expired.
+    NoCertificate,
+    /// Most requests fail.
+    Failing,
+    /// No proxy or no task answers.
+    Down,
+    /// Its service is scaled to zero.
+    Stopped,
+    /// A router of Traefik's labels keeps all requests from the service.
+    Closed,
 }
 
 /// A task that gets the requests of a route.

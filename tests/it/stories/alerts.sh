@@ -294,6 +294,7 @@ routes() {
     has 'service `frozen` hangs' status
     has 'service `frozen` hangs' shoal svc explain frozen
     has 'service `frozen` hangs' shoal route ls
+    is down shoal route ls -f service=frozen --format '{{.State}}'
     has 'port 443' shoal svc explain fine
     soon has 'keeps visitors from port 443 of `manager1`; neither visitors nor other nodes reach port 443 of `worker1`' status
 

@@ -11,6 +11,7 @@ change() { shoal svc update -d "$@"; }
 # A change of routes replaces no task.
 shoal svc create -d --name web --stop-signal KILL --route Shop.test:8080 busybox httpd -f -p 8080 -h /etc
 soon is 'web :8080 1 valid' row shop.test '{{.Service}} {{.Target}} {{.Tasks}} {{.Certificate}}'
+soon is serving row shop.test '{{.State}}'
 task=$(shoal svc ps -q web)
 has 'shop.test/api:8080,strip-prefix' shoal svc update --plan --route-add shop.test/api:8080,strip-prefix web
 is shop.test names
@@ -38,6 +39,7 @@ is 'tls=off,header=Cache-Control:a, b' shoal route ls --format '{{if eq .Name "s
 create blog --replicas 0 -l 'shoal.routes=blog.test:80; *.blog.test:81' busybox true
 is '*.blog.test blog.test' names -f service=blog
 has 'service `blog` is scaled to zero' shoal route ls
+is stopped row blog.test '{{.State}}'
 update --label-rm shoal.routes blog
 is '' names -f service=blog
 refused 'all routes go into `shoal.routes`' update --label-add shoal.route=blog.test:80 blog

@@ -64,6 +64,7 @@ fn row(route: &RouteStatus) -> Value {
     json!({
         "Name": route.name,
         "Service": route.service_name,
+        "State": route.state.as_str(),
         "Target": target(route),
         "Tasks": route.ready_tasks,
         "Certificate": route.certificate.as_ref().map_or("none", |it| it.state.as_str()),
@@ -110,6 +111,7 @@ fn describe(route: &RouteStatus) -> String {
     let mut lines = vec![
         ("Route:", format!("{}{origin}", route.name)),
         ("Service:", route.service_name.clone()),
+        ("State:", route.state.as_str().replace('_', " ")),
         ("Target:", target(route)),
         ("Certificate:", certificate),
         ("Requests:", format!("{requests}, {errors} with status 5xx, now {rate} a second")),

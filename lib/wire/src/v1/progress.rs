@@ -19,6 +19,14 @@ words! {
         Paused = "paused",
         Failed = "failed",
     }
+
+    /// A canary is `well` once it has answered 50 requests, and no worse than the stable version. It is `failing` if it
+    /// crashes, fails a quarter of its requests, or fails more of them than the stable version.
+    pub enum CanaryHealth {
+        Unproven = "unproven",
+        Well = "well",
+        Failing = "failing",
+    }
 }
 
 objects! {
@@ -37,6 +45,8 @@ objects! {
         last_failure: Option<TaskFailure>,
         /// The stable version and the canary, while there is one; otherwise empty.
         versions: Vec<VersionProgress>,
+        /// Null without a canary.
+        canary_health: Option<CanaryHealth>,
         /// What only the running tasks could show, such as data in an anonymous volume.
         warnings: Vec<String>,
     }

@@ -1,6 +1,7 @@
 //! The routes of the cluster, with their certificates and their traffic.
 
 use super::endpoint::{Endpoint, Method};
+use crate::define::words;
 use crate::docker::route::Route;
 use crate::docker::settings::ClusterSettings;
 use schemars::JsonSchema;
@@ -76,6 +77,23 @@ pub struct RouteStatus {
     pub requests_per_second: u64,
     /// Sentences on what keeps the route from working.
     pub problems: Vec<String>,
+    #[serde(default)]
+    pub state: RouteState,
+}
+
+words! {
+    /// What a visitor of a route meets. An `impaired` route serves, but has a problem. A `failing` one fails most of its
+    /// requests, and one that is `down` has no proxy or no task that answers. The service of a `stopped` one is scaled to zero.
+    pub enum RouteState {
+        Unknown = "unknown",
+        Serving = "serving",
+        Impaired = "impaired",
+        NoCertificate = "no_certificate",
+        Failing = "failing",
+        Down = "down",
+        Stopped = "stopped",
+        Closed = "closed",
+    }
 }
 
 /// The certificate of a route's host.

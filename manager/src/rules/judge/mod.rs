@@ -6,8 +6,10 @@
 //! * `release` says which services are judged, and has the verdicts.
 //! * `trial` compares the two versions of one release. `watch` finds a route that fails a large share of its requests.
 //! * `stall` finds a new version that answers only some of its requests.
+//! * `advice` tells a user whether a canary looks well.
 //! * `evidence` holds the numbers, and `statistics` says when they differ.
 
+mod advice;
 mod evidence;
 mod release;
 mod stall;
@@ -17,6 +19,7 @@ mod tests;
 mod trial;
 mod watch;
 
+pub(crate) use advice::canary_health;
 pub(crate) use release::{Lineup, Release, Verdict, Verdicts, unconfirmed_failures};
 pub(crate) use trial::{REQUESTS_FOR_PROMOTION, Trial};
 pub(crate) use watch::{Alarm, Alarms, Degree, Watch};

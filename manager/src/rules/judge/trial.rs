@@ -45,6 +45,12 @@ const QUICK_PROBES_PER_NODE: u64 = 16;
 /// The time between two surveys with probes otherwise. Each is a request that the programs have to work for, also the old one.
 const PROBE_PERIOD: Duration = Duration::from_secs(4);
 
+/// Whether a canary has served enough visitors for a promotion, and no worse than the stable version.
+pub(super) fn has_served_well(score: Score) -> bool {
+    score.visitors.new.served >= REQUESTS_FOR_PROMOTION
+        && !seems_worse(score.visitors.map(|counts| at_worst(*counts)), true)
+}
+
 /// What one leader knows about one release. All times are by the loop's steady clock.
 #[derive(Debug)]
 pub(crate) struct Trial {
@@ -321,10 +327,7 @@ impl Trial {
     fn assess_promotion(&mut self, recent: &Evidence, has_second_node: bool) -> Verdict {
         let score = self.score();
         let is_well = |counts: Counts| failed_share(counts) < LARGE_SHARE;
-        if score.visitors.new.served < REQUESTS_FOR_PROMOTION
-            || !is_well(recent.score().visitors.new)
-            || seems_worse(score.visitors.map(|counts| at_worst(*counts)), true)
-        {
+        if !has_served_well(score) || !is_well(recent.score().visitors.new) {
             return Verdict::NoObjection;
         }
         let has_served = |views: Vec<Versions<Counts>>, served_min: u64| {

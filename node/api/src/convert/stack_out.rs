@@ -2,8 +2,8 @@
 
 use crate::task_list::Origin;
 use shoal_model::control::{
-    CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange, StackSummary, StackView,
-    Standing, TaskFailure, VersionProgress,
+    CanaryHealth, CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange,
+    StackSummary, StackView, Standing, TaskFailure, VersionProgress,
 };
 use shoal_model::release::Release;
 use shoal_model::secret::{OnChange, SecretKind};
@@ -29,7 +29,16 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
         rolled_back: progress.rolled_back,
         last_failure: progress.last_failure.map(failure),
         versions: progress.versions.into_iter().map(version_progress).collect(),
+        canary_health: progress.canary_health.map(canary_health),
         warnings: progress.warnings,
+    }
+}
+
+const fn canary_health(health: CanaryHealth) -> progress::CanaryHealth {
+    match health {
+        CanaryHealth::Unproven => progress::CanaryHealth::Unproven,
+        CanaryHealth::Well => progress::CanaryHealth::Well,
+        CanaryHealth::Failing => progress::CanaryHealth::Failing,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::certificate::CertificateState;
 use shoal_model::control::request::{ListRoutes, PlanLabelRoutes};
-use shoal_model::control::{PlannedChange, RouteBackend, RouteView};
+use shoal_model::control::{PlannedChange, RouteBackend, RouteState, RouteView};
 use shoal_model::route::{Host, RouteTls};
 use shoal_model::traefik::LabelRoute;
 use shoal_wire::docker::settings::ClusterSettings;
@@ -78,5 +78,19 @@ fn write(view: RouteView) -> wire::RouteStatus {
         errors: view.counters.errors,
         requests_per_second: view.per_second,
         problems: view.problems,
+        state: write_state(view.state),
+    }
+}
+
+const fn write_state(state: RouteState) -> wire::RouteState {
+    match state {
+        RouteState::Unknown => wire::RouteState::Unknown,
+        RouteState::Serving => wire::RouteState::Serving,
+        RouteState::Impaired => wire::RouteState::Impaired,
+        RouteState::NoCertificate => wire::RouteState::NoCertificate,
+        RouteState::Failing => wire::RouteState::Failing,
+        RouteState::Down => wire::RouteState::Down,
+        RouteState::Stopped => wire::RouteState::Stopped,
+        RouteState::Closed => wire::RouteState::Closed,
     }
 }
