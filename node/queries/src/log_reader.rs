@@ -67,9 +67,14 @@ impl LogReader {
         slots.into_values().map(read).collect()
     }
 
+    /// Whether a filter may drop lines at the end of a log. The log's own tail counts before any filter, so it is no use then.
+    const fn drops_last_lines(&self) -> bool {
+        self.grep.is_some() || self.options.until.is_some()
+    }
+
     async fn read(self, source: Source) -> Lines {
         match self.options.tail {
-            Some(count @ 1..) if self.grep.is_some() => self.last(&source, count).await.1,
+            Some(count @ 1..) if self.drops_last_lines() => self.last(&source, count).await.1,
             _ => self.open(&source, self.options.clone()).await,
         }
     }
@@ -91,8 +96,7 @@ impl LogReader {
 
     /// The last `count` lines that match, and how many there are. The log is read twice, so that no line is held.
     async fn last(&self, source: &Source, count: usize) -> (usize, Lines) {
-        // The log's own tail counts lines before the search.
-        let tail = self.grep.is_none().then_some(count);
+        let tail = (!self.drops_last_lines()).then_some(count);
         let options = LogOptions { tail, ..self.options.clone() };
         let mut lines = self.open(source, LogOptions { follow: false, ..options.clone() }).await;
         // The time of each line, and how many lines before it have the same.

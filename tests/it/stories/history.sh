@@ -53,8 +53,14 @@ is '' docker events --since 24h --until "$(this_moment)" -f type=container -f ty
 grep -rq exec_start "$HOSTS/worker1/data/history"
 no_match -r hunter2 "$HOSTS"/*/data/history
 
+# The tail of a range counts back from its end, and not from the end of the log.
+before=$(this_moment)
+shoal svc exec web sh -c 'echo later >/proc/1/fd/1'
+soon has later logs
+has 'bye 8' curl -fsS --unix-socket "${DOCKER_HOST#unix://}" "http://shoal/shoal/v1/services/web/logs?tail=1&until=$before"
+
 # The managers forget the task, and its node still has the lines.
 shoal svc scale -d web=0
 soon is '' shoal svc ps -q web
 soon is "$(echo run\ {1..8})" logs --grep '^run'
-is 'bye 7 run 8 bye 8' logs --tail 3
+is 'bye 7 run 8 bye 8 later' logs --tail 4

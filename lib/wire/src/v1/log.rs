@@ -31,7 +31,7 @@ pub struct LogsQuery {
     /// Leave out lines after this time. Not with `follow`.
     pub until: Option<String>,
     /// Only the last so many lines of each container, and of each slot's removed containers together.
-    /// With `grep`, the last that match. The default is all.
+    /// With `grep` or `until`, the last that pass them. The default is all.
     pub tail: Option<u64>,
     /// Go on with new lines and new tasks. Lines then come as the nodes send them, and otherwise ordered by time.
     #[serde(default)]
