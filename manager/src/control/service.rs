@@ -26,10 +26,12 @@ impl Handler for ListServices {
     }
 }
 
-/// The view for lists and watches, which leaves out the history and the runs.
+/// The view for lists and watches, which leaves out the history, and all runs but the newest that has begun.
 pub(super) fn listed(state: &State, service: &Service, now: Timestamp) -> ServiceView {
     let mut view = view(state, service, now);
-    (view.service.history, view.service.runs) = Default::default();
+    view.service.history = Default::default();
+    let last_run = service.runs.log.iter().rfind(|run| run.started_at.is_some());
+    view.service.runs.log = last_run.into_iter().copied().collect();
     view
 }
 

@@ -8,6 +8,15 @@ use crate::define::{objects, optional_word, words};
 use std::collections::BTreeMap;
 
 words! {
+    /// Where a run of a scheduled job stands.
+    pub enum RunState {
+        Waiting = "waiting",
+        Running = "running",
+        Completed = "completed",
+        Failed = "failed",
+        Replaced = "replaced",
+        Skipped = "skipped",
+    }
     /// What an update does when too many of its tasks fail.
     pub enum FailureAction { Pause = "pause" | "", Continue = "continue", Rollback = "rollback" }
     /// Whether an old task stops before its replacement starts.
@@ -171,6 +180,15 @@ objects! {
         rebalance: RebalanceStatus,
         /// Only for a service with a route.
         update_rules: Option<UpdateRules>,
+        /// The newest run of a scheduled job that has begun.
+        last_run: Option<LastRun>,
+        /// When the next run of a scheduled job is due.
+        next_run: Option<Time>,
+    }
+
+    /// A run of a scheduled job that has begun.
+    pub struct LastRun { run: u64, state: RunState, started_at: Time } omitempty {
+        ended_at: Option<Time>,
     }
 
     /// How far the leader is in moving a service's tasks.

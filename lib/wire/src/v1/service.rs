@@ -2,6 +2,7 @@
 
 use super::endpoint::{DockerObject, Endpoint, Method};
 use super::plan::{Change, Refusal};
+pub use crate::docker::service::RunState;
 use crate::docker::service::ServiceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -168,18 +169,6 @@ pub struct Run {
     pub state: RunState,
     pub started_at: Option<String>,
     pub ended_at: Option<String>,
-}
-
-/// Where a run stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum RunState {
-    Waiting,
-    Running,
-    Completed,
-    Failed,
-    Replaced,
-    Skipped,
 }
 
 /// A run that a user has started.

@@ -45,6 +45,7 @@ both_ways!(shoal_model::cluster::CloudMetadata, wire::settings::CloudMetadata: C
 both_ways!(schedule::Overlap, wire::settings::Overlap: Skip Queue Replace);
 both_ways!(shoal_model::NodeRole, wire::node::NodeRole: Worker Manager);
 both_ways!(node::Availability, wire::node::Availability: Active Pause Drain);
+one_way!(schedule::RunState => wire::service::RunState: Waiting Running Completed Failed Replaced Skipped);
 one_way!(spec::Protocol => wire::service::Protocol: Tcp Udp);
 one_way!(node::NodeState => wire::node::NodeState: Unknown Down Ready Disconnected);
 one_way!(node::DiskShortage => wire::node::DiskShortage: Space Inodes);

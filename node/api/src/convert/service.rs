@@ -3,14 +3,15 @@
 use super::mirror::Mirror as _;
 use super::{common, service_spec, task_spec};
 use crate::time::rfc3339;
-use shoal_model::Service;
 use shoal_model::automation::Note;
 use shoal_model::control::ServiceView;
 use shoal_model::network::ServiceVip;
 use shoal_model::placement::Rebalance;
 use shoal_model::route_defaults::Rules;
+use shoal_model::schedule::Run;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{FailureAction, UpdateConfig};
+use shoal_model::{Service, Timestamp};
 use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::value::Version;
@@ -85,8 +86,24 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
             crash_looping_tasks: if detail.status { view.crash_looping_tasks } else { 0 },
             rebalance: rebalance_status(&service.rebalance),
             update_rules: service.rules().map(write_rules),
+            last_run: service.runs.log.iter().rev().find_map(begun_run),
+            next_run: next_run(service).map(rfc3339),
         },
     }
+}
+
+/// When the next run of a scheduled job is due.
+fn next_run(service: &Service) -> Option<Timestamp> {
+    service.runs.next_due(service.spec.schedule.as_ref()?)
+}
+
+fn begun_run(run: &Run) -> Option<wire::LastRun> {
+    Some(wire::LastRun {
+        run: run.number,
+        state: run.state.mirror(),
+        started_at: rfc3339(run.started_at?),
+        ended_at: run.ended_at.map(rfc3339),
+    })
 }
 
 fn with_defaults(service: &Service) -> wire::ServiceSpec {

@@ -5,6 +5,7 @@ use super::shoal::write_refusal;
 use crate::body::{Dialect, Place};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
+use crate::convert::mirror::Mirror as _;
 use crate::convert::{local_network, secret, service_spec, spec_diff, traefik};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
@@ -17,7 +18,7 @@ use shoal_model::control::request::{
 use shoal_model::control::{PlannedTask, ServicePlan, Steering, TaskStep};
 use shoal_model::history::{Rollout, SpecVersion, restored};
 use shoal_model::network::NetworkSpec;
-use shoal_model::schedule::{Run, RunState};
+use shoal_model::schedule::Run;
 use shoal_model::secret::SecretKind;
 use shoal_model::{NetworkId, SecretId, ServiceId};
 use shoal_wire::v1::plan::{self as planned, Change, PLAN, PlanRequest};
@@ -207,14 +208,7 @@ async fn runs(api: Api, call: V1) -> ApiResult<wire::Runs> {
         run: run.number,
         due: rfc3339(run.due),
         manual: run.request.is_some(),
-        state: match run.state {
-            RunState::Waiting => wire::RunState::Waiting,
-            RunState::Running => wire::RunState::Running,
-            RunState::Completed => wire::RunState::Completed,
-            RunState::Failed => wire::RunState::Failed,
-            RunState::Replaced => wire::RunState::Replaced,
-            RunState::Skipped => wire::RunState::Skipped,
-        },
+        state: run.state.mirror(),
         started_at: run.started_at.map(rfc3339),
         ended_at: run.ended_at.map(rfc3339),
     };
