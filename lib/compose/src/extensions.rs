@@ -95,6 +95,11 @@ const OPEN_MAPPINGS: [&[&str]; 5] = [
     &["build", "labels"],
 ];
 
+/// Whether the key begins with `x-` and is none of Shoal's.
+pub(crate) fn is_users_own(key: &str) -> bool {
+    key.starts_with("x-") && !EXTENSIONS.iter().any(|(_, keys)| keys.contains(&key))
+}
+
 /// Warns of a key that nobody has read, if it was probably meant for Shoal. `known` has the keys of its mapping.
 pub(crate) fn warn_if_mistaken(key: &str, node: &Node, known: &[&str]) {
     let place = Node { key: key.into(), ..node.with_text("") };

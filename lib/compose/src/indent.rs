@@ -37,7 +37,7 @@ pub(crate) fn indented(text: &str) -> String {
 }
 
 /// The column of the key or dash that the line's value belongs to, and that value, up to the end of the line.
-fn value_of(line: &str) -> (usize, &str) {
+pub(crate) fn value_of(line: &str) -> (usize, &str) {
     let column_of = |rest: &str| line.len() - rest.len();
     let mut rest = line.trim_start();
     let mut column = column_of(rest);
@@ -50,6 +50,11 @@ fn value_of(line: &str) -> (usize, &str) {
         (column, rest) = (column_of(rest), value.trim_start());
     }
     (column, without_properties(rest))
+}
+
+/// The comment at the end of a line, from its `#`, if no quote is open when the line begins.
+pub(crate) fn comment_of(line: &str) -> Option<&str> {
+    Flow::default().scan(value_of(line).1).map(str::trim_end)
 }
 
 /// Skips an anchor and a tag.
@@ -89,14 +94,17 @@ impl Flow {
         self.depth > 0 || self.quote.is_some()
     }
 
-    fn scan(&mut self, line: &str) {
+    /// Returns the comment that ends the line.
+    fn scan<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         let mut letters = line.chars();
         let mut after_space = true;
         while let Some(letter) = letters.next() {
             match (self.quote, letter) {
                 (Some('"'), '\\') => drop(letters.next()),
                 (Some(quote), _) => self.quote = Some(quote).filter(|quote| *quote != letter),
-                (None, '#') if after_space => return,
+                (None, '#') if after_space => {
+                    return Some(&line[line.len() - letters.as_str().len() - 1..]);
+                }
                 (None, '"' | '\'') if !self.in_plain => self.quote = Some(letter),
                 (None, '[' | '{') => (self.depth, self.in_plain) = (self.depth + 1, false),
                 (None, ']' | '}') => self.depth = self.depth.saturating_sub(1),
@@ -105,5 +113,6 @@ impl Flow {
             }
             after_space = letter.is_whitespace();
         }
+        None
     }
 }

@@ -1,7 +1,8 @@
 //! Converts files of the Compose Specification to the objects of a stack. See docs/reference/stacks.md.
 //!
 //! `load` merges all files into one tree, and `convert` makes specs from that tree. This crate does no I/O and knows
-//! nothing of the cluster: files and variables come in through [`Input`].
+//! nothing of the cluster: files and variables come in through [`Input`]. `stored` writes the file that is kept with a
+//! version, which never has the data of a secret.
 //!
 //! No key is dropped silently. A key that has no effect here gets a warning with its file and line, so that files which
 //! Docker runs also run here. It is an error only if the service would have less protection or different data without
@@ -19,19 +20,23 @@ mod error;
 mod extensions;
 mod fields;
 mod indent;
+mod layout;
 mod load;
 mod merge;
 mod mounts;
 mod networks;
 mod node;
+mod outline;
 mod placement;
 mod read;
 mod report;
 mod routes;
 mod schedule;
+mod secret_data;
 mod short;
 mod stack;
 mod standalone;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod variables;

@@ -44,6 +44,8 @@ pub struct Project<'a> {
     pub(crate) disabled: Entries,
     pub(crate) files: Files<'a>,
     pub(crate) report: Rc<Report>,
+    /// The path of the first Compose file.
+    pub(crate) first_file: PathBuf,
     env_paths: BTreeSet<PathBuf>,
 }
 
@@ -73,22 +75,6 @@ impl Project<'_> {
         let mut name = written.unwrap_or(&folder).to_lowercase();
         name.retain(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
         name.trim_start_matches(['-', '_']).to_owned()
-    }
-
-    /// The merged file without the `content` of secrets, and without the `x-` keys whose anchors may have held it.
-    pub fn to_yaml_without_secrets(&self) -> String {
-        let mut root = self.root.clone();
-        if let Body::Map(top) = &mut root.body {
-            top.retain(|key, _| !key.starts_with("x-"));
-            if let Some(Body::Map(secrets)) = top.get_mut("secrets").map(|node| &mut node.body) {
-                for secret in secrets.values_mut() {
-                    if let Body::Map(keys) = &mut secret.body {
-                        keys.remove("content");
-                    }
-                }
-            }
-        }
-        yaml::write(&root, root.source.interpolated)
     }
 
     /// Writes the project as one equivalent file, unless its files have errors.
@@ -133,7 +119,9 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     if input.interpolate {
         services.values_mut().try_for_each(|service| loader.environment(service))?;
     }
-    Ok(Project { root, disabled, files: loader.fill.files, report, env_paths: loader.env_paths })
+    let first_file = files.first().map(|first| first.path.clone()).unwrap_or_default();
+    let Loader { fill, env_paths, .. } = loader;
+    Ok(Project { root, disabled, files: fill.files, report, first_file, env_paths })
 }
 
 /// A file, and the node that names it unless the command line does.
@@ -441,7 +429,7 @@ pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
 }
 
 /// A service that others wait for to complete is a job. As in Compose, it is not restarted unless it says so.
-fn imply_jobs(services: &mut Entries) {
+pub(crate) fn imply_jobs(services: &mut Entries) {
     let mut awaited = Vec::new();
     for dependencies in services.values().filter_map(|service| service.get("depends_on")) {
         for (name, dependency) in dependencies.entries().unwrap_or_default() {

@@ -241,6 +241,21 @@ impl Node {
         }
     }
 
+    /// Whether both have the same value, wherever and with whichever quotes they were written.
+    pub(crate) fn has_value_of(&self, other: &Self) -> bool {
+        match (&self.body, &other.body) {
+            (Body::Null, Body::Null) => true,
+            (Body::List(own), Body::List(others)) => {
+                own.len() == others.len() && own.iter().zip(others).all(|(a, b)| a.has_value_of(b))
+            }
+            (Body::Map(own), Body::Map(others)) => {
+                own.keys().eq(others.keys())
+                    && own.values().zip(others.values()).all(|(a, b)| a.has_value_of(b))
+            }
+            _ => self.as_text().is_some() && self.as_text() == other.as_text(),
+        }
+    }
+
     /// Whether it has an anchor, or anything in it has.
     pub(crate) fn has_anchor(&self) -> bool {
         self.is_anchored || self.children().into_iter().any(Self::has_anchor)

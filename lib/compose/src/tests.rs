@@ -8,7 +8,7 @@
 //! $ deploy [-c FILE]… [--profile NAME]… [--env-file FILE]… [NAME=VALUE]…
 //! the result
 //! ```
-//! `config` and `config-raw` take the place of `deploy`.
+//! `config`, `config-raw` and `stored` take the place of `deploy`.
 
 use super::{Input, Stack, convert, load};
 use crate::error::Result;
@@ -163,6 +163,10 @@ fn the_examples_convert_and_mean_the_same_after_config() {
         let printed =
             Disk::from([(super::node::joined(Path::new("/"), &file), run("config", &Disk::new()))]);
         assert_eq!(run("deploy", &printed), run("deploy", &Disk::new()));
+        let (original, stored) =
+            (std::fs::read_to_string(&file).unwrap(), run("stored", &Disk::new()));
+        let comment = original.lines().next().filter(|line| line.starts_with('#'));
+        assert!(stored.starts_with(comment.unwrap_or_default()), "{stored}");
     }
 }
 
@@ -194,6 +198,7 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
     .and_then(|project| {
         let result = match words[0] {
             "deploy" => shown(&convert(&project, "s", true)?),
+            "stored" => project.to_yaml_without_secrets(),
             _ => project.to_yaml()?,
         };
         Ok(project

@@ -5,6 +5,7 @@ use crate::indent::indented;
 use crate::node::{Body, Entries, Files, Node, Source, Tag};
 use crate::report::suggestion;
 use saphyr_parser::{Event, Parser, ScalarStyle};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -24,9 +25,8 @@ pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
     let mut open = Vec::<Open>::new();
     let mut anchors = BTreeMap::<usize, Node>::new();
     let mut documents = Vec::new();
-    let is_valid = Parser::new_from_str(text).all(|event| event.is_ok());
-    let repaired = (!is_valid).then(|| indented(text));
-    for event in Parser::new_from_str(repaired.as_deref().unwrap_or(text)) {
+    let text = repaired(text);
+    for event in Parser::new_from_str(&text) {
         let (event, span) = event
             .map_err(|err| Node { line: err.marker().line(), ..top.clone() }.error(err.info()))?;
         let mut node = place(open.last(), &top, span.start.line());
@@ -84,6 +84,12 @@ pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
         open.last_mut().map_or(&mut documents, |parent| &mut parent.items).push(node);
     }
     Ok(documents)
+}
+
+/// The text that the parser is given. It has the same lines and values.
+pub(crate) fn repaired(text: &str) -> Cow<'_, str> {
+    let is_valid = Parser::new_from_str(text).all(|event| event.is_ok());
+    if is_valid { text.into() } else { indented(text).into() }
 }
 
 /// The place of the next node. A value has the line of its key.
@@ -145,31 +151,70 @@ fn mapping(items: Vec<Node>) -> Result<Entries> {
 /// The node as YAML. With `escape`, a `$` is doubled, so that reading the text again gives the same values.
 pub(crate) fn write(node: &Node, escape: bool) -> String {
     let mut out = String::new();
-    write_block(&mut out, node, 0, escape);
+    write_block(&mut out, node, 0, Style { escape, is_for_people: false });
     out
 }
 
+/// As [`write()`] with `escape`, but with the keys in the order of the files, and texts of several lines as blocks. All lines
+/// but the first are indented by `indent`.
+pub(crate) fn write_in_order(node: &Node, indent: usize) -> String {
+    let mut out = String::new();
+    write_block(&mut out, node, indent, Style { escape: true, is_for_people: true });
+    out
+}
+
+/// The entries of a mapping by their lines. Those from the mapping's own file come first.
+pub(crate) fn in_order(node: &Node) -> Vec<(&str, &Node)> {
+    let mut entries = node.entries().unwrap_or_default();
+    entries.sort_by_key(|(_, value)| (!Rc::ptr_eq(&value.source, &node.source), value.line));
+    entries
+}
+
+#[derive(Clone, Copy)]
+struct Style {
+    escape: bool,
+    is_for_people: bool,
+}
+
 /// The first line continues the one that `out` ends with.
-fn write_block(out: &mut String, node: &Node, indent: usize, escape: bool) {
-    if let Some(line) = one_line(node, escape) {
+fn write_block(out: &mut String, node: &Node, indent: usize, style: Style) {
+    let margin = " ".repeat(indent);
+    if let Some(text) = node.as_text().filter(|text| style.is_for_people && fits_block(text)) {
+        out.push_str("|\n");
+        for line in text.replace('$', "$$").split_inclusive('\n') {
+            out.extend([if line == "\n" { "" } else { margin.as_str() }, line]);
+        }
+        return;
+    }
+    if let Some(line) = one_line(node, style.escape) {
         return out.push_str(&(line + "\n"));
     }
-    let margin = " ".repeat(indent);
     let start = |number| if number == 0 { "" } else { margin.as_str() };
     for (number, item) in node.items().unwrap_or_default().iter().enumerate() {
         out.push_str(&format!("{}- ", start(number)));
-        write_block(out, item, indent + 2, escape);
+        write_block(out, item, indent + 2, style);
     }
-    let Body::Map(entries) = &node.body else { return };
-    for (number, (key, value)) in entries.iter().enumerate() {
+    if !matches!(node.body, Body::Map(_)) {
+        return;
+    }
+    let entries =
+        if style.is_for_people { in_order(node) } else { node.entries().unwrap_or_default() };
+    for (number, (key, value)) in entries.into_iter().enumerate() {
         out.push_str(&format!("{}{}:", start(number), quoted(key, false)));
         if value.children().is_empty() {
             out.push(' ')
         } else {
             out.push_str(&format!("\n{margin}  "))
         }
-        write_block(out, value, indent + 2, escape);
+        write_block(out, value, indent + 2, style);
     }
+}
+
+/// Whether the text keeps its value when it is written below a `|`.
+fn fits_block(text: &str) -> bool {
+    let is_printable = |letter: char| letter == '\n' || !letter.is_control();
+    text.strip_suffix('\n').is_some_and(|lines| !lines.is_empty() && lines.trim() == lines)
+        && text.chars().all(is_printable)
 }
 
 fn one_line(node: &Node, escape: bool) -> Option<String> {
@@ -185,7 +230,7 @@ fn one_line(node: &Node, escape: bool) -> Option<String> {
 }
 
 /// Quotes what any reader of YAML could take for something else than it was.
-fn quoted(text: &str, was_plain: bool) -> String {
+pub(crate) fn quoted(text: &str, was_plain: bool) -> String {
     const WORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
     let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
         && !WORDS.contains(&text.to_ascii_lowercase().as_str());

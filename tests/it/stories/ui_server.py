@@ -234,7 +234,7 @@ def stacks_are_edited(page):
     assert "no other file is read here" in said, said
     said = edit(text.replace("inline", "other"), 400)["message"]
     assert "`shop_other` does not exist" in said, said
-    equal(edit(text.replace("hello", "hi-${OPERATOR}"))["Version"], 2)
+    equal(edit(text.replace("hello", "'hi-${OPERATOR}'"))["Version"], 2)
     edit(text, 409)
     shoal("stack", "wait", "shop")
     said = shoal("svc", "exec", "shop_web", "sh", "-c", "echo $GREETING; cat /run/secrets/*")
