@@ -584,6 +584,7 @@ impl Redact for MemberView {
             member: Member { stage, fate, ..self.member },
             status: status.to_owned(),
             waits_for: self.waits_for,
+            depends_on: self.depends_on,
             progress: self.progress.map(Redact::redacted),
             standing: self.standing.map(standing),
         }

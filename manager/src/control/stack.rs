@@ -26,7 +26,7 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::{
     self, CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
 };
-use shoal_model::{DeploymentId, Meta};
+use shoal_model::{DeploymentId, Meta, Service};
 use std::sync::Arc;
 
 /// Bounds on the parts of all stacks together that are not committed.
@@ -39,26 +39,38 @@ impl Handler for GetProgress {
     async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
         let service = service::live_service(call.state, self.0)?;
         let mut progress = progress::of(call.state, service, call.context.clock.now());
-        if service.canary().is_some() {
-            let counters = call.context.netfeeds.traffic().tasks;
-            progress.versions = progress::versions(call.state, service, &counters);
-            let judgements = &call.context.judgements;
-            let score = judgements.scores.borrow().get(&service.id).copied().unwrap_or_default();
-            let alarms = judgements.alarms.borrow();
-            let health = canary_health(&progress, score, alarms.services.get(&service.id));
-            progress.canary_health = Some(health);
-        }
+        add_canary(&call, service, &mut progress);
         Ok(progress)
     }
+}
+
+/// Adds the two versions and the leader's verdict, if the service has a canary.
+fn add_canary(call: &Call<'_>, service: &Service, progress: &mut ServiceProgress) {
+    if service.canary().is_none() {
+        return;
+    }
+    let counters = call.context.netfeeds.traffic().tasks;
+    progress.versions = progress::versions(call.state, service, &counters);
+    let judgements = &call.context.judgements;
+    let score = judgements.scores.borrow().get(&service.id).copied().unwrap_or_default();
+    let alarms = judgements.alarms.borrow();
+    progress.canary_health = Some(canary_health(progress, score, alarms.services.get(&service.id)));
 }
 
 impl Handler for GetStack {
     async fn handle(self, call: Call<'_>) -> Result<StackView, Failure> {
         let stack = find(call.state, &self.0)?;
         let now = call.context.clock.now();
+        let mut members = Order::new(call.state, stack, now).views(call.state, stack, now);
+        for view in &mut members {
+            let service = view.member.id.and_then(|id| call.state.service(id));
+            if let Some((service, progress)) = service.zip(view.progress.as_mut()) {
+                add_canary(&call, service, progress);
+            }
+        }
         Ok(StackView {
             versions: earlier(stack).chain([&stack.current]).cloned().collect(),
-            members: Order::new(call.state, stack, now).views(call.state, stack, now),
+            members,
             pruned: stack.deployment.pruned.clone(),
             error: stack.deployment.error.clone(),
             reversal: stack.deployment.reversal.clone(),

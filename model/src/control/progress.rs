@@ -156,6 +156,9 @@ pub struct MemberView {
     /// Only if the deployment has failed, goes back, or has a canary.
     #[serde(default, with = "Added::<9, 250>")]
     pub standing: Option<Standing>,
+    /// The names of all services in its `depends_on`.
+    #[serde(default, with = "Added::<9, 850>")]
+    pub depends_on: Vec<String>,
 }
 
 /// The answer to a deployment or a rollback, or to its plan.

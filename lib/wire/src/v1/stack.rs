@@ -385,6 +385,8 @@ objects! {
     omitempty {
         /// Only if the deployment has failed, goes back, or has a canary.
         standing: Option<ServiceStanding>,
+        /// The names of all services in its `depends_on`.
+        depends_on: Vec<String>,
     }
 
     /// What a version declares.

@@ -51,11 +51,13 @@ impl<'a> Order<'a> {
         self.observed.get(index)?.as_ref().map(|(progress, _)| progress)
     }
 
+    fn dependencies(&self, index: usize) -> impl Iterator<Item = &'a Dependency> + use<'a> {
+        self.services.get(index).copied().into_iter().flat_map(|service| &service.dependencies)
+    }
+
     /// The dependencies of a member that are not ready, each with whether it never will be.
     pub(crate) fn obstacles(&self, stack: &Stack, index: usize) -> Vec<(&'a Dependency, bool)> {
-        let all =
-            self.services.get(index).copied().into_iter().flat_map(|service| &service.dependencies);
-        let obstacles = all.filter_map(|dependency| {
+        let obstacles = self.dependencies(index).filter_map(|dependency| {
             let other = *self.positions.get(dependency.service.as_str())?;
             let member = stack.deployment.members.get(other)?;
             match member.stage {
@@ -121,6 +123,7 @@ impl<'a> Order<'a> {
             waits_for: self.awaited(stack, index),
             progress: self.progress(index).cloned(),
             standing: standing::of(state, stack, member, now),
+            depends_on: self.dependencies(index).map(|it| it.service.clone()).collect(),
         });
         views.collect()
     }

@@ -128,6 +128,7 @@ fn service(view: MemberView) -> wire::ServiceStatus {
         },
         status: view.status,
         waits_for: view.waits_for,
+        depends_on: view.depends_on,
         progress: view.progress.map(progress),
         standing: view.standing.map(standing),
     }
