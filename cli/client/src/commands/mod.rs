@@ -14,7 +14,7 @@ mod canary;
 mod certificate;
 mod change;
 pub(crate) mod cluster_backup;
-mod container;
+pub(crate) mod container;
 pub(crate) mod context;
 pub(crate) mod converge;
 mod copy;

@@ -1,14 +1,20 @@
-//! A shell in a task or a container, for a web socket.
+//! A shell in a task or a container, or the command of a one-off task, for a web socket.
 
 use super::answer::Failure;
 use super::socket::Source;
 use crate::client::Client;
+use crate::commands::container;
+use crate::error::CliError;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use shoal_model::reach::Purpose;
 use shoal_wire::docker::container::IdResponse;
 use shoal_wire::docker::exec::{ExecCreate, ExecInspect, ExecStart};
+use shoal_wire::v1::one_off::GET_ONE_OFF;
 use shoal_wire::v1::service::CHOOSE_TASK;
 use std::io;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
@@ -29,6 +35,7 @@ const INPUT_CAPACITY: usize = 256;
 struct TerminalQuery {
     task: Option<String>,
     container: Option<String>,
+    one_off: Option<String>,
     command: Option<String>,
     rows: u16,
     columns: u16,
@@ -42,23 +49,57 @@ enum Line {
     Resize { rows: u16, columns: u16 },
 }
 
+/// A program that runs at a terminal.
+struct Program {
+    client: Client,
+    /// The first two segments of the path that resizes its terminal.
+    path: (&'static str, String),
+    terminal: TokioIo<Upgraded>,
+    exit_code: BoxFuture<'static, Result<Option<i32>, CliError>>,
+}
+
 /// Starts the program that `query` asks for.
 pub(super) async fn open(client: Client, query: String) -> Result<Source, Failure> {
     let query: TerminalQuery = serde_urlencoded::from_str(&query)
         .map_err(|err| Failure::invalid(format!("invalid query: {err}")))?;
     let command = match &query.command {
         None => SHELL.map(str::to_owned).to_vec(),
+        Some(_) if query.one_off.is_some() => {
+            return Err(Failure::invalid("invalid `command`: a one-off task has its own"));
+        }
         Some(text) => shlex::split(text)
             .ok_or_else(|| Failure::invalid("invalid `command`: a quote is not closed"))?,
     };
-    let (client, container) = match (query.task, query.container) {
-        (Some(name), None) => {
+    let size = [query.rows, query.columns];
+    let program = match (query.task, query.container, query.one_off) {
+        (Some(name), None, None) => {
             let task = client.v1(&CHOOSE_TASK, &[&name]).send().await?;
-            (client.of_task(&task.id, Purpose::Exec), task.container_id)
+            exec(client.of_task(&task.id, Purpose::Exec), &task.container_id, command, size).await?
         }
-        (None, Some(container)) => (client.of_machine(), container),
-        _ => return Err(Failure::invalid("invalid query: expected either `task` or `container`")),
+        (None, Some(container), None) => {
+            exec(client.of_machine(), &container, command, size).await?
+        }
+        (None, None, Some(id)) => start_one_off(client, id).await?,
+        _ => {
+            let text = "invalid query: expected one of `task`, `container` and `one_off`";
+            return Err(Failure::invalid(text));
+        }
     };
+    let (output, keyboard) = tokio::io::split(program.terminal);
+    let (input, lines) = mpsc::channel(INPUT_CAPACITY);
+    let typing = shoal_spawn::spawn(type_in(program.client, program.path, lines, keyboard));
+    // While the page is there, typing ends only at a line that makes no sense.
+    let output = ReaderStream::new(output).take_until(typing).boxed();
+    Ok(Source { output, input: Some(input), exit_code: program.exit_code })
+}
+
+/// Starts a command in a container that runs. `size` has the rows and the columns.
+async fn exec(
+    client: Client,
+    container: &str,
+    command: Vec<String>,
+    size: [u16; 2],
+) -> Result<Program, Failure> {
     let config = ExecCreate {
         tty: true,
         attach_stdin: true,
@@ -66,27 +107,42 @@ pub(super) async fn open(client: Client, query: String) -> Result<Source, Failur
         attach_stderr: true,
         env: vec!["TERM=xterm-256color".to_owned()],
         cmd: Some(command),
-        console_size: Some(vec![query.rows, query.columns]),
+        console_size: Some(size.to_vec()),
         ..ExecCreate::default()
     };
-    let create = client.post(&["containers", &container, "exec"]).body(&config);
+    let create = client.post(&["containers", container, "exec"]).body(&config);
     let exec = create.json::<IdResponse>().await?.id;
     let start = ExecStart { tty: true, ..ExecStart::default() };
     let start = client.post(&["exec", &exec, "start"]).body(&start);
-    let (output, keyboard) = tokio::io::split(start.upgrade().await?);
-    let (input, lines) = mpsc::channel(INPUT_CAPACITY);
-    let typing = shoal_spawn::spawn(type_in(client.clone(), exec.clone(), lines, keyboard));
-    // While the page is there, typing ends only at a line that makes no sense.
-    let output = ReaderStream::new(output).take_until(typing).boxed();
+    let terminal = start.upgrade().await?;
     let inspect = client.get(&["exec", &exec, "json"]).json::<ExecInspect>();
     let exit_code = inspect.map(|info| info.map(|info| info.exit_code)).boxed();
-    Ok(Source { output, input: Some(input), exit_code })
+    Ok(Program { client, path: ("exec", exec), terminal, exit_code })
+}
+
+/// Starts the container of a one-off task that the page has made, with a terminal.
+async fn start_one_off(client: Client, id: String) -> Result<Program, Failure> {
+    let task = client.v1(&GET_ONE_OFF, &[&id]).send().await?;
+    let Some(container) = task.container_id else {
+        let why = task.error.unwrap_or_else(|| "it has no container yet".to_owned());
+        return Err(Failure::invalid(format!("cannot start the one-off task: {why}")));
+    };
+    let client = client.of_task(&id, Purpose::Attach);
+    // The start comes last, so that neither the first output nor an early end is missed.
+    let streams = ["stream", "stdin", "stdout", "stderr"].map(|name| (name, true));
+    let attach = client.post(&["containers", &container, "attach"]).query(&streams);
+    let terminal = attach.upgrade().await?;
+    let ended = container::exit_code(&client, &container, "next-exit").await?;
+    let start = client.post(&["containers", &container, "start"]);
+    start.send().await?;
+    let exit_code = ended.map(|code| code.map(|code| i32::try_from(code).ok())).boxed();
+    Ok(Program { client, path: ("containers", container), terminal, exit_code })
 }
 
 /// Passes the lines of the page on, until it has gone.
 async fn type_in(
     client: Client,
-    exec: String,
+    (kind, id): (&'static str, String),
     mut input: mpsc::Receiver<Bytes>,
     mut keyboard: impl AsyncWrite + Unpin,
 ) {
@@ -100,7 +156,7 @@ async fn type_in(
         match line {
             Line::Input(text) => drop(keyboard.write_all(text.as_bytes()).await),
             Line::Resize { rows, columns } => {
-                let resize = client.post(&["exec", &exec, "resize"]);
+                let resize = client.post(&[kind, &id, "resize"]);
                 drop(resize.query(&[("h", rows), ("w", columns)]).send().await);
             }
         }
