@@ -9,6 +9,13 @@ export function bytes(count: number): string {
   return `${digits(count / 1024 ** power)} ${UNITS[power]}`;
 }
 
+/** Reads a size as the command line does: `512m`, `1.5 GiB`, in powers of 1024. */
+export function parseBytes(text: string): number | undefined {
+  const [, count, unit = ""] = /^(\d+(?:\.\d+)?) ?(?:([kmgtp])i?)?b?$/i.exec(text.trim()) ?? [];
+  const power = unit ? "kmgtp".indexOf(unit.toLowerCase()) + 1 : 0;
+  return count ? Math.floor(Number(count) * 1024 ** power) : undefined;
+}
+
 export const number = (count: number) => count.toLocaleString("en");
 
 export const counted = (count: number, noun: string) =>

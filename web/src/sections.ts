@@ -30,6 +30,7 @@ const StackPage = lazy(() => import("./pages/stack"), "StackPage");
 const Stacks = lazy(() => import("./pages/stack"), "Stacks");
 const NewStack = lazy(() => import("./pages/stack-file"), "NewStack");
 const TaskPage = lazy(() => import("./pages/task"), "TaskPage");
+const VolumePage = lazy(() => import("./pages/volume"), "VolumePage");
 const LocalVolumes = lazy(() => import("./pages/volumes"), "LocalVolumes");
 const Volumes = lazy(() => import("./pages/volumes"), "Volumes");
 
@@ -74,7 +75,7 @@ const CLUSTER: Record<string, Section[]> = {
   ]),
   Cluster: watching([
     { path: "nodes", link: ["nodes", "Nodes"], list: Nodes, one: NodePage },
-    { path: "volumes", link: ["volumes", "Volumes"], list: Volumes },
+    { path: "volumes", link: ["volumes", "Volumes"], list: Volumes, one: VolumePage },
     NETWORKS,
     { path: "secrets", link: ["secrets", "Secrets"], list: Secrets, one: SecretPage },
   ]),

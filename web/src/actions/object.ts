@@ -1,8 +1,7 @@
-// What can be done to containers, volumes, certificates and the other simple objects.
+// What can be done to containers, local volumes, certificates and the other simple objects.
 
-import { ANY_DEPLOYER, docker, hasRole, toChange, v1, type V1 } from "../api/client";
+import { docker, toChange, v1 } from "../api/client";
 import { sentence } from "../format";
-import { stackIn } from "../state/objects";
 import type { Action } from "../ui/action";
 
 const LOSSES = {
@@ -39,49 +38,6 @@ export const control = (verb: "start" | "stop" | "restart", name: string, id: st
   command: () => [verb, name],
   run: () => docker("POST", `/containers/${id}/${verb}`),
 });
-
-/** 25 digits of base 36 that begin with a decimal one. With it, a repeated request counts once. */
-const newId = () =>
-  Array.from(crypto.getRandomValues(new Uint8Array(25)), (byte, index) =>
-    (byte % (index ? 36 : 10)).toString(36),
-  ).join("");
-
-/** A volume may belong to a stack without its label. The daemon shows none of another to a deployer. */
-function toChangeVolume({ Labels }: V1["Volume"]) {
-  const stack = stackIn(Labels);
-  return stack ? toChange(stack) : ANY_DEPLOYER;
-}
-
-export const backUp = (volume: V1["Volume"]): Action => ({
-  verb: "Back up",
-  object: volume.Name,
-  needs: toChangeVolume(volume),
-  command: () => ["volume", "backup", `${volume.Name}@${volume.Node}`],
-  run: () => v1("post", "/volumes/{name}/backups", { name: volume.ID, body: { ID: newId() } }),
-});
-
-export const backUpCluster: Action = {
-  verb: "Back up",
-  object: "the cluster's state",
-  needs: "admin",
-  command: () => ["swarm", "backup"],
-  run: () => v1("post", "/swarm/backups", { body: { ID: newId() } }),
-};
-
-export function forgetVolume(volume: V1["Volume"]): Action {
-  const { ID, Name, Node, Driver, Options } = volume;
-  const isPlain = ["", "local"].includes(Driver) && !Object.keys(Options).length;
-  const rest = hasRole("admin") ? "whose Disk tab can delete it" : "where an admin can delete it";
-  return {
-    verb: "Remove",
-    object: `the volume ${Name}`,
-    needs: isPlain ? toChangeVolume(volume) : "admin",
-    text: `Its backups end, and its standby copies are dropped. The data stays on ${Node}, ${rest}.`,
-    danger: true,
-    command: () => ["volume", "rm", "--cluster", `${Name}@${Node}`],
-    run: () => v1("delete", "/volumes/{name}", { name: ID }),
-  };
-}
 
 export const renew = (host: string): Action => ({
   verb: "Renew",

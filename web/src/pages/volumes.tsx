@@ -1,54 +1,72 @@
-// Volumes with their copies and backups, and the backup of the cluster's own state.
+// The list of volumes, which says how safe each one is, and the backups of the cluster's own state.
 
-import { backUp, backUpCluster, forgetVolume, remove } from "../actions/object";
+import { endClusterBackups, setUpBackups, setUpClusterBackups } from "../actions/backup-settings";
+import { remove } from "../actions/object";
+import { backUp, backUpCluster, checkCluster } from "../actions/volume";
 import { ANY_DEPLOYER, hasRole, ifAllowed, v1, type V1 } from "../api/client";
 import type { LocalVolume } from "../api/docker";
 import { bytes, sortedBy } from "../format";
+import { LastBackup, LastCheck, Latest, policyFacts } from "../parts/backups";
 import { Conditions } from "../parts/conditions";
-import { nodeLink } from "../parts/links";
-import { code } from "../parts/settings";
+import { Link, nodeLink } from "../parts/links";
 import { useContainers } from "../parts/tables";
+import { Armed, copyLines } from "../parts/volume-protection";
 import { cluster } from "../state/cluster";
 import { useEngine, useLoad } from "../state/load";
-import { state, trouble } from "../state/objects";
+import { state } from "../state/objects";
+import { hasLocalData, isHolderLost, volumeState } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Card, Empty, Facts, Loaded, Page } from "../ui/layout";
-import { Table } from "../ui/table";
-import { Badge, Prose, When } from "../ui/text";
+import { type Column, Table } from "../ui/table";
+import { Badge, When } from "../ui/text";
 
 type Volume = V1["Volume"];
 
-function volumeState({ ID, NodeState, Operation, Problem, UsedBy }: Volume) {
-  if (Operation) return state("busy", `${Operation.Kind}: ${Operation.Step}`);
-  if (NodeState && NodeState !== "ready") return state("bad", `node ${NodeState}`);
-  if (Problem) return trouble(ID) ?? state("warn", "has a problem");
-  return trouble(ID) ?? (UsedBy.length ? state("ok", "in use") : state("idle", "unused"));
-}
-
-function backupState({ RunningBackup, FailedBackup, LastBackup }: Volume | V1["ClusterBackups"]) {
-  if (RunningBackup) return <Badge {...state("busy", "running")} />;
-  if (!FailedBackup) return LastBackup && <When time={LastBackup.At} />;
-  return (
-    <>
-      <Badge {...state("bad", "failed")} /> <Prose text={FailedBackup.Reason} />
-    </>
-  );
-}
-
-const nameCell = ({ Name, Problem, UsedBy }: Volume) => (
+const nameCell = ({ ID, Name, UsedBy }: Volume) => (
   <>
-    <b>{Name}</b>
-    <p class="muted">{Problem ? <Prose text={Problem} /> : UsedBy.join(", ")}</p>
+    <Link to="volumes" name={ID} text={Name} />
+    <p class="muted">{UsedBy.join(", ")}</p>
   </>
 );
 
-const copies = ({ Copies }: Volume) =>
-  Copies.length > 0 &&
-  Copies.map((it) => (
-    <p>
-      {it.Node}: {it.AsOf ? <When time={it.AsOf} /> : "not whole yet"}
-    </p>
-  ));
+function backupCell(volume: Volume) {
+  if (!hasLocalData(volume)) return <span class="muted">Up to its storage</span>;
+  if (!volume.Policy.Backup) {
+    return <Badge {...state(volume.UsedBy.length ? "warn" : "idle", "not backed up")} />;
+  }
+  return <LastBackup of={volume} brief />;
+}
+
+function proofCell({ Policy, LastRehearsal, RunningRehearsal, FailedRehearsal }: Volume) {
+  if (!Policy.Backup?.Verify) return Policy.Backup && <span class="muted">Not tested</span>;
+  return (
+    <Latest at={LastRehearsal?.At} running={RunningRehearsal} failed={FailedRehearsal} brief />
+  );
+}
+
+const copiesCell = (volume: Volume) =>
+  volume.Policy.Copies && [...copyLines(volume, true), <Armed volume={volume} />];
+
+const buttonCell = (volume: Volume) =>
+  hasLocalData(volume) &&
+  !isHolderLost(volume) &&
+  !volume.Operation && <Do action={volume.Policy.Backup ? backUp(volume) : setUpBackups(volume)} />;
+
+const COLUMNS: Column<Volume>[] = [
+  { title: "Name", value: (it) => it.Name, cell: nameCell },
+  { title: "State", cell: (it) => <Badge {...volumeState(it)} /> },
+  { title: "Node", class: "wide", value: (it) => it.Node, cell: (it) => nodeLink(it.NodeID) },
+  {
+    title: "Size",
+    class: "wide number",
+    value: (it) => it.SizeBytes ?? 0,
+    cell: (it) => it.SizeBytes !== null && bytes(it.SizeBytes),
+  },
+  { title: "Last backup", cell: backupCell },
+  { title: "Last proof", cell: proofCell },
+  { title: "Copies", cell: copiesCell },
+  { title: "", cell: buttonCell },
+];
 
 export function Volumes() {
   // The watch tells when a volume changes, but leaves out who uses it.
@@ -73,60 +91,51 @@ export function Volumes() {
                   "shoal svc update --mount-add source=data,target=/data db",
                 ),
               }}
-              columns={[
-                { title: "Name", value: (it) => it.Name, cell: nameCell },
-                { title: "State", class: "wide", cell: (it) => <Badge {...volumeState(it)} /> },
-                {
-                  title: "Node",
-                  class: "wide",
-                  value: (it) => it.Node,
-                  cell: (it) => nodeLink(it.NodeID),
-                },
-                {
-                  title: "Size",
-                  class: "wide number",
-                  cell: (it) => it.SizeBytes && bytes(it.SizeBytes),
-                },
-                { title: "Copies", class: "wide", cell: copies },
-                { title: "Last backup", cell: backupState },
-                {
-                  title: "",
-                  cell: (it) => [
-                    it.Policy.Backup && <Do action={backUp(it)} />,
-                    !it.UsedBy.length && <Do action={forgetVolume(it)} />,
-                  ],
-                },
-              ]}
+              columns={COLUMNS}
             />
           )}
         </Loaded>
       </Card>
-      {hasRole("admin") && <ClusterBackup />}
+      {hasRole("admin") && <ClusterBackups />}
     </Page>
   );
 }
 
-function ClusterBackup() {
+function ClusterBackups() {
   const backups = useLoad("", () => v1("get", "/swarm/backups"), { everyMs: 5000 });
-  const aside = backups.data?.Policy && <Do action={backUpCluster} />;
+  const { data } = backups;
+  const aside = data && (
+    <>
+      {data.Policy && <Do action={backUpCluster} />}
+      {data.LastBackup && <Do action={checkCluster} />}
+      <Do action={setUpClusterBackups(data.Policy)} />
+      {data.Policy && <Do action={endClusterBackups} />}
+    </>
+  );
   return (
-    <Card title="Backup of the cluster's state" aside={aside}>
+    <Card title="Backups of the cluster's state" aside={aside}>
       <Loaded from={backups}>
         {(it) =>
           it.Policy ? (
             <Facts
               facts={{
-                // The address of a repository may hold a password.
-                Repository: code(it.Policy.To.replace(/\/\/[^/]*@/, "//")),
-                Schedule: code(it.Policy.Schedule ?? undefined),
-                "Last backup": backupState(it) ?? "None yet",
+                "Last backup": <LastBackup of={it} />,
+                "Last proof": (
+                  <Latest
+                    at={it.ProvedAt}
+                    running={it.RunningRehearsal}
+                    failed={it.FailedRehearsal}
+                  />
+                ),
+                "Last check": <LastCheck checks={it.Checks} />,
+                ...policyFacts(it.Policy),
               }}
             />
           ) : (
             <Empty
               icon="volumes"
               title="Services, secrets and certificates are not backed up"
-              command="shoal swarm backup --to s3:HOST/BUCKET --schedule @daily"
+              text="If all managers are lost, this backup brings the cluster back. The backups of volumes hold only their data."
             />
           )
         }

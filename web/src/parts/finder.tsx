@@ -21,6 +21,7 @@ function objects(): Place[] {
   return [
     ...[...new Set(services.flatMap((it) => stackOf(it) ?? []))].map((it) => place("stacks", it)),
     ...services.map((it) => place("services", it.Spec.Name)),
+    ...Array.from(cluster.value.volume.values(), (it) => place("volumes", it.Name, it.ID)),
     ...Array.from(cluster.value.node.keys(), (id) => place("nodes", nodeName(id), id)),
   ];
 }

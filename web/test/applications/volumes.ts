@@ -1,5 +1,146 @@
-import type { Dashboard } from "../harness";
+// A database's volumes get backups, and its rows come back from a restore and a move.
+
+import assert from "node:assert/strict";
+import { mkdtempSync } from "node:fs";
+import { resolve } from "node:path";
+import { deploy } from "../application";
+import { type Dashboard, eventually, see, shoal } from "../harness";
+
+const NODES = ["manager1", "worker1", "worker2"];
+
+const file = (repository: string) => `
+services:
+  db:
+    image: busybox
+    command: sleep 9999
+    stop_signal: KILL
+    volumes: [data:/data, log:/log]
+    deploy:
+      placement: { constraints: [node.role == worker] }
+      update_config: { monitor: 100ms }
+volumes:
+  data:
+  log:
+    x-backup: { to: "${repository}/log", max_pause: 30s, before: "true" }
+`;
+
+const cli = (...words: string[]) => shoal("manager1", ...words);
+
+const inspect = (volume: string, field: string) =>
+  cli("volume", "inspect", "--cluster", `--format={{${field}}}`, volume);
+
+/** Runs a script in the database's task, on whichever node has its data. */
+async function inTask(script: string) {
+  const node = await inspect("vault_data", ".Node");
+  const task = await shoal(node, "ps", "-q", "--filter=name=vault_db");
+  return shoal(node, "exec", task, "sh", "-c", script);
+}
+
+const write = (rows: string) => inTask(`echo ${rows} | tee /data/rows >/log/rows`);
+
+const rows = () => inTask("cat /data/rows /log/rows").catch((error: Error) => error.message);
+
+/** Sends the open dialog, and waits for the outcome that it then shows. */
+async function send(ui: Dashboard, outcome: string | RegExp) {
+  const dialog = ui.page.getByRole("dialog");
+  await dialog.getByRole("button").last().click();
+  await see(dialog, outcome);
+  return dialog;
+}
+
+async function setUpBackups(ui: Dashboard, repository: string) {
+  await ui.visit("Volumes");
+  await see(ui.row("vault_data"), "Not backed up");
+  await ui.follow("vault_data");
+  const dialog = await ui.ask("Set up backups");
+  await dialog.getByLabel("Repository", { exact: true }).fill(`${repository}/no/parent`);
+  await dialog.getByLabel("Secret with its password").selectOption("Make a new secret");
+  await dialog.getByLabel("Name of the new secret").fill("vault-backup");
+  await dialog.getByLabel("I have saved the password").check();
+  await dialog.getByLabel("Command that tests").fill("grep -q first /data/rows");
+  await ui.judge("volume-set-up");
+  // The dialog is about the outcome, so it stays open until a backup has worked.
+  await send(ui, "no backup was made");
+  await dialog.getByLabel("Repository", { exact: true }).fill(`${repository}/data`);
+  await ui.confirm("--secret=vault-backup --schedule=@hourly --keep-hourly=24");
+  assert.equal(await inspect("vault_data", ".Policy.Backup.KeepDaily"), "7");
+  const snapshot = (await inspect("vault_data", ".LastBackup.Snapshot")).slice(0, 8);
+  await see(ui.row(snapshot), "6 B");
+  return snapshot;
+}
+
+async function changeBackups(ui: Dashboard) {
+  await ui.follow("vault_log");
+  const dialog = await ui.ask("Change the backups of vault_log");
+  await see(dialog, "sets this with x-backup");
+  await dialog.getByLabel("Schedule").fill("@daily");
+  await dialog.getByLabel("Command that tests").fill("grep -q first /log/rows");
+  await ui.confirm("--schedule=@daily");
+  const policy = JSON.parse(await inspect("vault_log", "json .Policy.Backup"));
+  assert.deepEqual([policy.Schedule, policy.MaxPauseMs, policy.Before], ["@daily", 30_000, "true"]);
+
+  // The newest backup has the second rows, so this test must fail.
+  await ui.ask("Rehearse a restore of vault_log");
+  await send(ui, "The rehearsal of vault_log failed");
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await ui.act("Check the repository of vault_log", "volume backup --check vault_log@");
+  await see(ui.card("Proofs and checks"), "found no damage");
+  await ui.judge("volume-unproved");
+}
+
+async function restore(ui: Dashboard, snapshot: string) {
+  await ui.page.evaluate(`location.hash = "#/volumes/vault_data"`);
+  const dialog = await ui.ask(`Restore snapshot ${snapshot} of vault_data`);
+  await see(dialog, "Shoal stops vault_db.1");
+  await ui.judge("volume-restore");
+  await send(ui, "is restored together with vault_log");
+  await dialog.getByRole("button", { name: "Done" }).click();
+  await eventually("first\nfirst", rows);
+  await see(ui.card("Data that is set aside"), "vault_data.aside-1");
+}
+
+async function move(ui: Dashboard) {
+  const target = (await inspect("vault_data", ".Node")) === "worker1" ? "worker2" : "worker1";
+  await write("third");
+  await (await ui.ask("Move vault_data")).getByLabel("To the node").selectOption(target);
+  await ui.confirm(`volume move vault_data@`);
+  assert.equal(await inspect("vault_log", ".Node"), target);
+  await eventually("third\nthird", rows);
+  await ui.judge("volume");
+  await ui.act("Remove the volume vault_data.aside-1", "node prune --volume=vault_data.aside-1");
+  await ui.card("Data that is set aside").waitFor({ state: "detached" });
+  await ui.visit("Volumes");
+  await ui.judge("volume-list");
+}
+
+async function removeAll() {
+  await cli("stack", "rm", "vault");
+  const names = async (node: string, ...flags: string[]) =>
+    (await shoal(node, "volume", "ls", "-q", "--filter=name=vault_", ...flags))
+      .split("\n")
+      .filter(Boolean);
+  const remove = async (node: string, ...flags: string[]) => {
+    const left = await names(node, ...flags);
+    if (left.length) await shoal(node, "volume", "rm", ...flags, ...left);
+    return names(node, ...flags);
+  };
+  // The task takes a moment to let go of its volumes.
+  for (const [node, ...flags] of [["manager1", "--cluster"], ...NODES.map((it) => [it])]) {
+    await eventually([], () => remove(node!, ...flags));
+  }
+  await cli("secret", "rm", "vault-backup");
+}
 
 export async function volumes(ui: Dashboard) {
-  await ui.visit("Overview");
+  const repository = resolve(mkdtempSync("repository-"));
+  await deploy("vault", file(repository));
+  await write("first");
+  const snapshot = await setUpBackups(ui, repository);
+  await ui.act("Rehearse a restore of vault_data", "volume verify vault_data@");
+  await see(ui.row(snapshot), "Proved");
+  await write("second");
+  await changeBackups(ui);
+  await restore(ui, snapshot);
+  await move(ui);
+  await removeAll();
 }

@@ -1,0 +1,131 @@
+// Waits for the end of the work that a request has begun on a volume or on the cluster's backups.
+// The leader does that work, and nothing depends on the waiting.
+
+import { ApiError, v1, type V1 } from "../api/client";
+import { bytes, latency, sentence } from "../format";
+import { nodeName } from "../state/objects";
+import { type Backups, snapshotId, stepsOf } from "../state/volumes";
+import type { Handover, Report } from "../ui/action";
+
+type Volume = V1["Volume"];
+
+const PAUSE_MS = { first: 200, longest: 3000 };
+/** For this long, the waiting outlasts a cluster without a leader or a restart of the daemon. */
+const NO_ANSWER_MS_MAX = 120_000;
+
+/** 25 digits of base 36 that begin with a decimal one. With it, a repeated request counts once. */
+export const newId = () =>
+  Array.from(crypto.getRandomValues(new Uint8Array(25)), (byte, index) =>
+    (byte % (index ? 36 : 10)).toString(36),
+  ).join("");
+
+export type Read<T> = () => Promise<T>;
+
+export const readVolume = (id: string) => () => v1("get", "/volumes/{name}", { name: id });
+
+/** Reads until `judge` returns something or throws. */
+export async function until<T, End>(read: Read<T>, judge: (now: T) => End | undefined) {
+  let answeredMs = Date.now();
+  const forgive = (error: unknown) => {
+    const isPassing = error instanceof ApiError && (!error.status || error.status >= 500);
+    if (!isPassing) throw error;
+    if (Date.now() - answeredMs < NO_ANSWER_MS_MAX) return undefined;
+    throw new Error(`The outcome is not known, and the work may go on: ${error.message}`);
+  };
+  for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(1.2 * pauseMs, PAUSE_MS.longest)) {
+    const now = await read().catch(forgive);
+    if (now !== undefined) {
+      answeredMs = Date.now();
+      const end = judge(now);
+      if (end !== undefined) return end;
+    }
+    await new Promise((resume) => setTimeout(resume, pauseMs));
+  }
+}
+
+/** Joins outcomes. With a warning, the dialog stays open to show it. */
+export function told(outcomes: Handover[]): string | Handover {
+  const text = outcomes.flatMap((it) => it.text || []).join("\n");
+  const warnings = outcomes.flatMap((it) => it.warnings ?? []).map(sentence);
+  return warnings.length ? { text, warnings } : text;
+}
+
+/** Waits for all, and fails with the reasons of all that have failed. */
+export async function allOutcomes(outcomes: Promise<Handover>[]) {
+  const ends = await Promise.allSettled(outcomes);
+  const reasons = ends.flatMap((it) =>
+    it.status === "rejected" ? (it.reason as Error).message : [],
+  );
+  if (reasons.length) throw new Error(reasons.join("\n"));
+  return Promise.all(outcomes);
+}
+
+/** `what` names that which is backed up. */
+export const backupOutcome = (read: Read<Backups>, id: string, what: string) =>
+  until(read, ({ RunningBackup, LastBackup: made, FailedBackup: failed }): Handover | undefined => {
+    if (made?.ID === id) {
+      const pause = made.PauseMs ? ` Its tasks were paused for ${latency(made.PauseMs)}.` : "";
+      const split = `the backup of ${what} is not of the same instant as those of the task's other volumes`;
+      return {
+        text: `${sentence(what)} is backed up as snapshot ${snapshotId(made.Snapshot)}, with ${bytes(made.SizeBytes)} of data.${pause}`,
+        warnings: [made.Warning, made.Split && `${split}: ${made.Split}`].flatMap((it) => it ?? []),
+      };
+    }
+    if (RunningBackup === id) return undefined;
+    const why = failed?.ID === id ? failed.Reason : "another backup or other settings replaced it";
+    throw new Error(`The backup of ${what} failed: ${why}`);
+  });
+
+/** Says how the last check has ended, and throws unless the repository is sound. */
+export function checkVerdict({ Last, Failed }: V1["RepositoryChecks"], what: string) {
+  if (Failed) throw new Error(`The check of the repository of ${what} failed: ${Failed.Reason}`);
+  if (!Last) throw new Error(`The check was given up, because the settings of ${what} changed.`);
+  if (Last.Damage) throw new Error(`The repository of ${what} is damaged: ${Last.Damage}`);
+  return `The repository of ${what} is sound. All of its data is there, and part ${Last.Part} of ${Last.Parts} was read.`;
+}
+
+const RESULTS = {
+  move: "is now on",
+  conversion: "is converted on",
+  failover: "is now on",
+  restore: "is restored on",
+  reset: "is now empty, on",
+  adoption: "has the chosen data, on",
+} satisfies Record<V1["OperationKind"], string>;
+
+export function reportStep({ Name, Operation, Problem }: Volume, report: Report) {
+  const step = Operation && (stepsOf(Operation)[Operation.Step] ?? "Finishing");
+  if (step) report(`\`${Name}\`: ${step}${Problem ? `, but ${Problem}` : ""}.`);
+}
+
+export const operationOutcome = (volumeId: string, id: string, report: Report) =>
+  until(readVolume(volumeId), (volume): Handover | undefined => {
+    const { Name, NodeID, LastOperation: ended } = volume;
+    if (ended?.ID === id) {
+      const left = volume.AwaitsData ? "The volume has no data." : "The volume is as it was.";
+      if (ended.Error) {
+        throw new Error(`The ${ended.Kind} of \`${Name}\` failed: ${ended.Error}\n${left}`);
+      }
+      const starts = volume.UsedBy.length ? " Its tasks are starting again." : "";
+      return { text: `\`${Name}\` ${RESULTS[ended.Kind]} ${nodeName(NodeID)}.${starts}` };
+    }
+    if (volume.Operation?.ID !== id) {
+      throw new Error(`Another operation on \`${Name}\` has taken the place of this one.`);
+    }
+    reportStep(volume, report);
+  });
+
+/** Follows an operation, and those on other volumes that the leader has begun with it. */
+export async function groupOutcome(volumeId: string, id: string, report: Report) {
+  const volumes = await until(
+    () => v1("get", "/volumes"),
+    (all) => all,
+  );
+  const latest = (volume: Volume) => volume.Operation ?? volume.LastOperation;
+  const began = volumes.map(latest).find((it) => it?.ID === id)?.StartedAt;
+  const others = volumes.filter(
+    (it) => it.ID !== volumeId && began && latest(it)?.StartedAt === began,
+  );
+  const outcomes = others.map((it) => operationOutcome(it.ID, latest(it)!.ID, report));
+  return told(await allOutcomes([operationOutcome(volumeId, id, report), ...outcomes]));
+}

@@ -1,0 +1,237 @@
+// Changes the settings of a volume: what all such dialogs share, and those for copies and writers.
+
+import { ApiError, v1, type V1 } from "../api/client";
+import { bytes, parseBytes, sentence } from "../format";
+import { useLoad } from "../state/load";
+import { nodeName } from "../state/objects";
+import { isHolderLost, problemsOf, spanFlag, spanText, wholeCopies } from "../state/volumes";
+import type { Action, Report } from "../ui/action";
+import { Note } from "../ui/layout";
+import { Prose } from "../ui/text";
+import { readVolume, reportStep, until } from "./outcome";
+import { argument, toChangeVolume } from "./volume";
+
+type Volume = V1["Volume"];
+type Policy = V1["VolumePolicy"];
+
+const ATTEMPTS_MAX = 5;
+/** The dialog stops waiting once a problem has lasted for this long. The cluster goes on trying. */
+const PROBLEM_MS_MAX = 15_000;
+
+/** Edits the settings as they are now, so that all which `edit` leaves alone stay. Returns the volume as it was. */
+export async function changePolicy({ ID }: Volume, edit: (policy: Policy) => Policy) {
+  for (let attempt = 1; ; attempt++) {
+    const volume = await readVolume(ID)();
+    const body = { Before: volume.Policy, Policy: edit(volume.Policy) };
+    try {
+      await v1("put", "/volumes/{name}/policy", { name: ID, body });
+      return volume;
+    } catch (error) {
+      const isStale = error instanceof ApiError && error.code === "out_of_date";
+      if (!isStale || attempt === ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
+/** The leader's warnings about new settings. What it refuses, it says when they are sent. */
+export function Review({ volume, policy }: { volume: Volume; policy: Policy }) {
+  const load = () => v1("post", "/volumes/{name}/policy/review", { name: volume.ID, body: policy });
+  const { data } = useLoad(volume.ID, load, { on: [JSON.stringify(policy)], noRetry: true });
+  return data?.Warnings.map((text) => (
+    <Note tone="warn">
+      <Prose text={sentence(text)} />
+    </Note>
+  ));
+}
+
+/** Unlike a service, a volume keeps such a change through deployments, until the file changes too. */
+export const Declared = ({ volume, name }: { volume: Volume; name: string }) => (
+  <Note tone="warn">
+    <Prose
+      text={
+        volume.Stack
+          ? `The file of \`${volume.Stack}\` sets this with \`${name}\`. Your change lasts until somebody deploys a different \`${name}\`. To keep it for good, make the same change in the file.`
+          : "A service declares these settings in its labels. Your change lasts until those labels change."
+      }
+    />
+  </Note>
+);
+
+/** Choices of a time, among which is always the present one. */
+function spans(usual: number[], present: number, text: (span: string) => string) {
+  const all = [...new Set([...usual, present])].filter(Boolean).sort((a, b) => a - b);
+  return Object.fromEntries(all.map((ms) => [ms, text(spanText(ms))]));
+}
+
+type CopyValues = Record<"count" | "every" | "size" | "failover", string>;
+
+function withCopies(policy: Policy, { count, every, size, failover }: CopyValues): Policy {
+  if (count === "0") return { ...policy, Copies: null };
+  const settings = {
+    Count: Number(count),
+    EveryMs: Number(every),
+    SizeBytes: parseBytes(size) ?? 0,
+    FailoverWithinMs: Number(failover),
+  };
+  return { ...policy, Copies: { ...policy.Copies, ...settings } };
+}
+
+function copyFields({ Copies: copies, Snapshots: snapshots }: Policy) {
+  const when = ({ count }: Record<string, string>) => count !== "0";
+  const [everyMs, failoverMs] = [copies?.EveryMs ?? 60_000, copies?.FailoverWithinMs ?? 0];
+  const sizeMiB = Math.ceil(Math.max(copies?.SizeBytes ?? 0, snapshots?.SizeBytes ?? 0) / 2 ** 20);
+  const younger = (span: string) => `If a copy is at most ${span} old`;
+  return {
+    count: {
+      label: "Copies on other nodes",
+      options: { ...(copies && { 0: "None" }), 1: "1", 2: "2", 3: "3", 4: "4" },
+      initial: `${copies?.Count ?? 1}`,
+    },
+    every: {
+      label: "Send the changes",
+      options: spans([1000, 10_000, 60_000, 600_000], everyMs, (span) => `Every ${span}`),
+      initial: `${everyMs}`,
+      hint: "A failover loses what was written after the last copy, which is usually about this much.",
+      when,
+    },
+    size: {
+      label: "Most data in the volume",
+      initial: !sizeMiB ? "" : sizeMiB % 1024 ? `${sizeMiB}m` : `${sizeMiB / 1024}g`,
+      optional: true,
+      hint: "Such as `20g`. You can raise it later. Leave it empty only if the nodes keep their data on btrfs.",
+      when,
+    },
+    failover: {
+      label: "Fail over without asking",
+      options: { 0: "Never", ...spans([60_000, 300_000, 1_800_000], failoverMs, younger) },
+      initial: `${failoverMs}`,
+      hint: "Choose a time well above that between two copies, because noticing a dead node takes time too.",
+      when,
+    },
+  };
+}
+
+export const setUpCopies = (volume: Volume): Action<keyof CopyValues> => ({
+  verb: volume.Policy.Copies ? "Change" : "Set up",
+  object: `the standby copies of ${volume.Name}`,
+  needs: toChangeVolume(volume),
+  text: "If the volume's node dies, its task can go on with a copy on another node. Copies don't replace backups, because they repeat a mistake within seconds. The nodes need `btrfs-progs`.",
+  fields: copyFields(volume.Policy),
+  command: ({ count, every, size, failover }) => [
+    ...["volume", "update", `--copies=${count}`],
+    every && `--copy-every=${spanFlag(Number(every))}`,
+    size && `--size=${size}`,
+    failover && `--failover-within=${failover === "0" ? 0 : spanFlag(Number(failover))}`,
+    argument(volume),
+  ],
+  preview: (values) => <CopiesPreview volume={volume} policy={withCopies(volume.Policy, values)} />,
+  async run(values, report) {
+    if (values.size && parseBytes(values.size) === undefined) {
+      throw new Error(`\`${values.size}\` is not a size. Write one such as \`500m\` or \`20g\`.`);
+    }
+    const before = await changePolicy(volume, (policy) => withCopies(policy, values));
+    if (values.count === "0") return `\`${volume.Name}\` has no standby copies any more.`;
+    return copiesOutcome(before, report);
+  },
+});
+
+function CopiesPreview({ volume, policy }: { volume: Volume; policy: Policy }) {
+  const sizeBytes = policy.Copies?.SizeBytes;
+  return (
+    <>
+      {!policy.Copies && <Note tone="warn">The copies are deleted. The data in use stays.</Note>}
+      {policy.Copies && volume.Layout === "directory" && (
+        <Note tone="warn">
+          The volume is first converted to btrfs, which stops its tasks once, briefly. Writing may
+          be slower afterwards.
+        </Note>
+      )}
+      {!!sizeBytes && (
+        <p class="muted">
+          The volume's node and each node with a copy reserve two and a half times{" "}
+          {bytes(sizeBytes)} of their disk, unless that is btrfs.
+        </p>
+      )}
+      <Review volume={volume} policy={policy} />
+      {volume.Declared.Copies && <Declared volume={volume} name="x-copies" />}
+    </>
+  );
+}
+
+/** What is still missing until the volume is as safe as its settings ask. */
+function awaited(volume: Volume, { Count, FailoverWithinMs }: V1["CopyPolicy"]) {
+  const unfinished = volume.Copies.find((it) => !it.AsOf);
+  if (volume.Layout === "directory") return "Waiting for the conversion.";
+  if (unfinished) return `Sending the first copy to ${unfinished.Node}.`;
+  if (volume.Copies.length < Count) return "Looking for a node for a copy.";
+  if (FailoverWithinMs && !volume.FailoverArmed) return "Waiting until failover is armed.";
+  return volume.Problem && "Checking the settings.";
+}
+
+function obstacle(volume: Volume) {
+  if (isHolderLost(volume)) return `${volume.Node} does not answer`;
+  // The first copy takes as long as its data needs, and failover can't be armed before.
+  const isCopied = wholeCopies(volume).length === volume.Copies.length;
+  const unarmed = isCopied && volume.FailoverObstacle;
+  return problemsOf(volume)[0] ?? (unarmed && `failover is not armed: ${unarmed}`);
+}
+
+function copiesOutcome(before: Volume, report: Report) {
+  let fineMs = Date.now();
+  return until(readVolume(before.ID), (now) => {
+    const { Name, Policy, Operation, LastOperation: ended } = now;
+    if (!Policy.Copies) throw new Error(`The copies of \`${Name}\` were turned off meanwhile.`);
+    if (ended?.Error && ended.ID !== before.LastOperation?.ID) {
+      throw new Error(`The conversion failed, and the data is as it was: ${ended.Error}`);
+    }
+    const step = awaited(now, Policy.Copies);
+    if (!step && !Operation) {
+      const nodes = now.Copies.map((it) => nodeName(it.NodeID)).join(", ");
+      return `\`${Name}\` is copied to ${nodes}.${now.FailoverArmed ? " Failover is armed." : ""}`;
+    }
+    const why = (!Operation || isHolderLost(now)) && obstacle(now);
+    if (!why) fineMs = Date.now();
+    if (why && Date.now() - fineMs > PROBLEM_MS_MAX) {
+      throw new Error(`${sentence(why)}\nThe settings are stored, and the cluster keeps trying.`);
+    }
+    if (Operation) reportStep(now, report);
+    else if (step) report(step);
+  });
+}
+
+export const setSharing = (volume: Volume): Action<"oneWriter" | "apart"> => ({
+  verb: "Change",
+  object: `how tasks use ${volume.Name}`,
+  needs: toChangeVolume(volume),
+  fields: {
+    oneWriter: {
+      label: "Allow only one writer, as a database needs",
+      type: "checkbox",
+      initial: volume.Policy.OneWriter ? "on" : "",
+    },
+    apart: {
+      label:
+        "Back it up and restore it apart from the task's other volumes, as suits dumps or a cache. Without copies of its own, it is empty after their failover",
+      type: "checkbox",
+      initial: volume.Policy.Apart ? "on" : "",
+    },
+  },
+  command: ({ oneWriter, apart }) => [
+    ...["volume", "update", `--one-writer=${!!oneWriter}`, `--apart=${!!apart}`],
+    argument(volume),
+  ],
+  preview: ({ oneWriter, apart }) => (
+    <>
+      <Review
+        volume={volume}
+        policy={{ ...volume.Policy, OneWriter: !!oneWriter, Apart: !!apart }}
+      />
+      {volume.Declared.OneWriter && <Declared volume={volume} name="x-one-writer" />}
+      {volume.Declared.Apart && <Declared volume={volume} name="x-apart" />}
+    </>
+  ),
+  async run({ oneWriter, apart }) {
+    await changePolicy(volume, (it) => ({ ...it, OneWriter: !!oneWriter, Apart: !!apart }));
+    return `The settings of \`${volume.Name}\` are changed.`;
+  },
+});

@@ -1,0 +1,266 @@
+// One volume: who uses it, what protects it, and what is being done to it.
+
+import { setUpBackups } from "../actions/backup-settings";
+import { pruneVolume } from "../actions/node";
+import { acknowledge, argument, backUp, forgetVolume, giveUp } from "../actions/volume";
+import { failOver, goBack, move, reset } from "../actions/volume-data";
+import { setSharing } from "../actions/volume-policy";
+import { ApiError, v1, type V1 } from "../api/client";
+import { bytes, latency, sentence } from "../format";
+import { Conditions } from "../parts/conditions";
+import { Link, nodeLink } from "../parts/links";
+import { code } from "../parts/settings";
+import { BackupList, BackupsCard, CopiesCard, ProofsCard } from "../parts/volume-protection";
+import { cluster } from "../state/cluster";
+import { useLoad } from "../state/load";
+import { href } from "../state/route";
+import { hasLocalData, isHolderLost, stepsOf, volumeState, wholeCopies } from "../state/volumes";
+import { Do } from "../ui/action";
+import { Icon } from "../ui/icon";
+import { Card, Facts, Loaded, Missing, Note, Page, Unread } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Prose, When } from "../ui/text";
+
+type Volume = V1["Volume"];
+
+const PARENTS = { Volumes: href("volumes") };
+
+/** `name` is the volume's id, its name, or `NAME@NODE`. */
+export function VolumePage({ name }: { name: string }) {
+  const volumes = [...cluster.use().volume.values()];
+  const named = volumes.filter((it) => [it.ID, it.Name, argument(it)].includes(name));
+  if (named.length > 1) return <Namesakes name={name} volumes={named} />;
+  const [watched] = named;
+  return watched ? <Inspected watched={watched} /> : <Missing kind="volume" name={name} />;
+}
+
+const Namesakes = ({ name, volumes }: { name: string; volumes: Volume[] }) => (
+  <Page title={name} parents={PARENTS} summary="Several nodes each have a volume of this name.">
+    <Card>
+      <Table
+        rows={volumes}
+        keyOf={(it) => it.ID}
+        columns={[
+          { title: "Volume", cell: (it) => <Link to="volumes" name={it.ID} text={argument(it)} /> },
+          { title: "Size", class: "number", cell: (it) => it.SizeBytes && bytes(it.SizeBytes) },
+        ]}
+      />
+    </Card>
+  </Page>
+);
+
+function Inspected({ watched }: { watched: Volume }) {
+  // The watch tells when a volume changes, but leaves out who uses it and how its node is.
+  const load = () => v1("get", "/volumes/{name}", { name: watched.ID });
+  const loading = useLoad(watched.ID, load, { on: [watched], everyMs: 5000 });
+  const volume = loading.data;
+  if (loading.error instanceof ApiError && loading.error.status === 404) {
+    return <Missing kind="volume" name={watched.Name} />;
+  }
+  return (
+    <Page
+      title={watched.Name}
+      parents={PARENTS}
+      state={volume && volumeState(volume)}
+      actions={volume && <Buttons volume={volume} />}
+    >
+      <Conditions about={(it) => it.ID === watched.ID} />
+      <Loaded from={loading}>{(it) => <Sections volume={it} />}</Loaded>
+    </Page>
+  );
+}
+
+function Buttons({ volume }: { volume: Volume }) {
+  const forget = !volume.UsedBy.length && <Do action={forgetVolume(volume)} />;
+  if (!hasLocalData(volume)) return forget;
+  if (isHolderLost(volume) || volume.AwaitsData) {
+    return (
+      <>
+        {wholeCopies(volume).length > 0 && <Do action={failOver(volume)} primary />}
+        <Do action={reset(volume)} />
+        {forget}
+      </>
+    );
+  }
+  return (
+    !volume.Operation && (
+      <>
+        {volume.Policy.Backup ? (
+          <Do action={backUp(volume)} primary />
+        ) : (
+          <Do action={setUpBackups(volume)} text="Set up backups" primary />
+        )}
+        <Do action={move(volume)} />
+        {forget}
+      </>
+    )
+  );
+}
+
+const Sections = ({ volume }: { volume: Volume }) => (
+  <>
+    <News volume={volume} />
+    {volume.Operation && <Operation volume={volume} operation={volume.Operation} />}
+    <div class="volume-cards">
+      <About volume={volume} />
+      {hasLocalData(volume) && (
+        <>
+          <BackupsCard volume={volume} />
+          <CopiesCard volume={volume} />
+          <ProofsCard volume={volume} />
+        </>
+      )}
+    </div>
+    {hasLocalData(volume) && <BackupList volume={volume} />}
+    <SetAside volume={volume} />
+  </>
+);
+
+function News({ volume }: { volume: Volume }) {
+  const { Problem, Operation, LastOperation: ended, UnseenFailoverAt } = volume;
+  return (
+    <>
+      {isHolderLost(volume) && hasLocalData(volume) && !Operation && (
+        <Note tone="bad">
+          The data is on {volume.Node}, which does not answer. If that machine comes back, the tasks
+          go on and nothing is lost. If you can't wait, make sure that it is switched off. Then fail
+          over to a standby copy, or else restore a backup.
+        </Note>
+      )}
+      {Problem && (
+        <Note tone="warn">
+          <Prose text={sentence(Problem)} />
+        </Note>
+      )}
+      {ended?.Error && !Operation && (
+        <Note tone={volume.AwaitsData ? "bad" : "warn"}>
+          The {ended.Kind} did not complete <When time={ended.At} />, and the volume{" "}
+          {volume.AwaitsData ? "has no data" : "stayed as it was"}: <Prose text={ended.Error} />
+        </Note>
+      )}
+      {UnseenFailoverAt && (
+        <Note tone="warn">
+          <span class="row">
+            <span>
+              The volume failed over <When time={UnseenFailoverAt} />. It lacks what was written
+              after the last copy.
+            </span>
+            <Do action={acknowledge(volume)} />
+          </span>
+        </Note>
+      )}
+    </>
+  );
+}
+
+function Operation({ volume, operation }: { volume: Volume; operation: V1["VolumeOperation"] }) {
+  const steps = Object.entries(stepsOf(operation));
+  const current = steps.findIndex(([step]) => step === operation.Step);
+  const aside = (
+    <>
+      <span class="muted">
+        Began <When time={operation.StartedAt} />
+      </span>
+      {operation.Step !== "activating" && <Do action={giveUp(volume)} />}
+    </>
+  );
+  return (
+    <Card title={sentence(operation.Kind)} aside={aside}>
+      <ol class="body operation-steps">
+        {steps.map(([, text], index) => {
+          const tone = index < current ? "ok" : index === current ? "busy" : "idle";
+          return (
+            <li class={tone} aria-current={index === current && "step"}>
+              <Icon name={tone} />
+              {text}
+            </li>
+          );
+        })}
+      </ol>
+    </Card>
+  );
+}
+
+/** A user is a service, or one of its slots as in `db.1`. */
+function userLink(user: string) {
+  const isService = [...cluster.value.service.values()].some((it) => it.Spec.Name === user);
+  return <Link to="services" name={isService ? user : user.replace(/\.\d+$/, "")} text={user} />;
+}
+
+function About({ volume }: { volume: Volume }) {
+  const { UsedBy, Stack, SizeBytes, Policy, LastOperation: ended } = volume;
+  const storage = volume.Layout === "btrfs" ? "btrfs, with snapshots" : "A directory";
+  const foreign = "Shared storage, a device or a plugin. Use its own tools for backups and copies.";
+  return (
+    <Card title="Volume" aside={<Do action={setSharing(volume)} />}>
+      <Facts
+        facts={{
+          "Used by": UsedBy.length ? UsedBy.map(userLink) : "No service",
+          Stack: Stack && <Link to="stacks" name={Stack} />,
+          Node: nodeLink(volume.NodeID),
+          Size: SizeBytes !== null && bytes(SizeBytes),
+          Storage: hasLocalData(volume) ? storage : foreign,
+          Writers: Policy.OneWriter ? "Only one is allowed" : "Not limited",
+          "Written together with": Policy.Apart
+            ? "None, because it stands apart"
+            : volume.Together.map((id) => (
+                <Link to="volumes" name={id} text={cluster.value.volume.get(id)?.Name} />
+              )),
+          [`Last ${ended?.Kind}`]: ended && !ended.Error && (
+            <>
+              <When time={ended.At} />
+              {ended.StoppedMs > 0 && `, with a stop of ${latency(ended.StoppedMs)}`}
+            </>
+          ),
+          ID: code(volume.ID),
+        }}
+      />
+    </Card>
+  );
+}
+
+function SetAside({ volume }: { volume: Volume }) {
+  const revision = JSON.stringify(volume.Former);
+  const { data, error } = useLoad("", () => v1("get", "/set-aside"), { on: [revision] });
+  const isNamesake = (it: V1["SetAsideData"]) =>
+    [...cluster.value.volume.values()].some(
+      (other) =>
+        other.ID !== volume.ID &&
+        other.Former.some((former) => former.NodeID === it.NodeID && former.Name === it.Name),
+    );
+  const rows = data?.filter((it) => it.Volume === volume.Name && !isNamesake(it)) ?? [];
+  const pending = volume.Former.filter((it) => it.Kept && !it.Name);
+  if (!rows.length && !pending.length) return <Unread error={error} />;
+  return (
+    <Card title="Data that is set aside">
+      <p class="body muted">
+        This is what the volume held before its data was replaced. No task gets it, and it takes
+        disk space until you remove it.
+      </p>
+      {pending.map((it) => (
+        <Note tone="busy">{it.Node} sets the earlier data aside as soon as it answers.</Note>
+      ))}
+      <Table
+        rows={rows}
+        keyOf={(it) => `${it.Name}@${it.NodeID}`}
+        columns={[
+          { title: "Name", cell: (it) => it.Name },
+          { title: "Node", class: "wide", cell: (it) => nodeLink(it.NodeID) },
+          {
+            title: "Replaced",
+            class: "wide",
+            cell: (it) =>
+              it.IsNewer ? "It is not older than the volume" : <When time={it.ReplacedAt} />,
+          },
+          {
+            title: "",
+            cell: (it) => [
+              <Do action={goBack(volume, it)} />,
+              <Do action={pruneVolume(it.NodeID, it.Name)} />,
+            ],
+          },
+        ]}
+      />
+    </Card>
+  );
+}

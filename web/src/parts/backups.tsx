@@ -1,0 +1,81 @@
+// How backups stand, for a volume and for the cluster's state.
+
+import type { ComponentChildren as Children } from "preact";
+import type { V1 } from "../api/client";
+import { bytes, sentence } from "../format";
+import { state } from "../state/objects";
+import { type Backups, retentionText, spanText } from "../state/volumes";
+import { Badge, Prose, When } from "../ui/text";
+import { code } from "./settings";
+
+type Policy = V1["BackupPolicy"] | V1["ClusterBackupPolicy"];
+
+const DAY_MS = 86_400_000;
+
+interface Attempts {
+  /** The time of the last one that has worked. */
+  at?: string | null;
+  running: string | null;
+  failed: V1["FailedBackup"] | null;
+  /** More about the one that has worked. */
+  detail?: Children;
+  /** Leaves out the reason of a failure. */
+  brief?: boolean;
+}
+
+/** The last backup, rehearsal or check that has worked, and what has happened since. */
+export const Latest = ({ at, running, failed, detail, brief }: Attempts) => (
+  <>
+    <span class="row">
+      {at ? <When time={at} /> : !running && !failed && <span class="muted">None yet</span>}
+      {detail && <span class="muted">{detail}</span>}
+      {failed && <Badge {...state("bad", "last try failed")} />}
+      {running && <Badge {...state("busy", "running")} />}
+    </span>
+    {failed && !brief && <Reason text={failed.Reason} />}
+  </>
+);
+
+export const Reason = ({ text }: { text: string }) => (
+  <p class="reason">
+    <Prose text={sentence(text)} />
+  </p>
+);
+
+export function LastBackup({ of, brief }: { of: Backups; brief?: boolean }) {
+  const { LastBackup: made, RunningBackup: running, FailedBackup: failed } = of;
+  const detail = !brief && made && bytes(made.SizeBytes);
+  return (
+    <>
+      <Latest at={made?.At} {...{ running, failed, detail, brief }} />
+      {!brief && [made?.Warning, made?.Split].map((text) => text && <Reason text={text} />)}
+    </>
+  );
+}
+
+export function LastCheck({ checks: { Last, Running, Failed } }: { checks: Backups["Checks"] }) {
+  const verdict = Last?.Damage ? <Badge {...state("bad", "damaged")} /> : "found no damage";
+  return (
+    <>
+      <Latest at={Last?.At} running={Running} failed={Failed} detail={Last && verdict} />
+      {Last?.Damage && <Reason text={Last.Damage} />}
+    </>
+  );
+}
+
+/** How often something is done. Null stands for the daemon's default, which `usual` describes. */
+export const period = (ms: number | null | undefined, usual: string) =>
+  ms == null ? usual : ms ? `Every ${spanText(ms)}` : "Only on request";
+
+/** The settings that both kinds of backups have, for `Facts`. */
+export function policyFacts(policy: Policy) {
+  const [kept, recentMs] = [retentionText(policy), policy.KeepAllForMs ?? DAY_MS];
+  const recent = recentMs ? `, and all of the last ${spanText(recentMs)}` : "";
+  return {
+    // The address of a repository may hold a password.
+    Repository: code(policy.To.replace(/\/\/[^/]*:[^/]*@/, "//")),
+    Secret: policy.Secret,
+    Schedule: policy.Schedule ? code(policy.Schedule) : "Only on request",
+    Kept: kept ? sentence(kept + recent) : "All backups",
+  };
+}
