@@ -34,6 +34,11 @@ const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycl
 /** The time of day, in the browser's zone. */
 export const clock = (time: string | number) => CLOCK.format(new Date(time).getTime() || 0);
 
+const DAY = new Intl.DateTimeFormat("en", { weekday: "short", month: "short", day: "numeric" });
+
+/** The day, in the browser's zone, such as `Fri, Nov 20`. */
+export const day = (time: string) => DAY.format(new Date(time).getTime() || 0);
+
 export const sentence = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
 
 /** An image's name without the digest to which it is pinned. */

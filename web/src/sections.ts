@@ -11,6 +11,7 @@ import { lazy } from "./ui/lazy";
 const ContainerPage = lazy(() => import("./pages/container"), "ContainerPage");
 const Containers = lazy(() => import("./pages/container"), "Containers");
 const Jobs = lazy(() => import("./pages/jobs"), "Jobs");
+const RunPage = lazy(() => import("./pages/jobs"), "RunPage");
 const AllEvents = lazy(() => import("./pages/lists"), "AllEvents");
 const Images = lazy(() => import("./pages/lists"), "Images");
 const Networks = lazy(() => import("./pages/lists"), "Networks");
@@ -70,7 +71,7 @@ const CLUSTER: Record<string, Section[]> = {
     { path: "new-stack", list: NewStack, needs: ANY_DEPLOYER },
     { path: "services", link: ["services", "Services"], list: Services, one: ServicePage },
     { path: "tasks", one: TaskPage },
-    { path: "jobs", link: ["jobs", "Jobs"], list: Jobs },
+    { path: "jobs", link: ["jobs", "Jobs"], list: Jobs, one: RunPage },
     { path: "routes", link: ["routes", "Routes"], list: Routes },
   ]),
   Cluster: watching([

@@ -189,7 +189,7 @@ async function whoAndWhat(ui: Dashboard) {
   await ui.visit("Volumes");
   await ui.act("Back up shop_data", "volume backup shop_data@worker2");
   await ui.visit("Events");
-  await see(ui.row(/shop_web.*replicas 3 → 4/), `root@${home}`);
+  await see(ui.event("Service shop_web was scaled from 3 to 4"), `root@${home}`);
   await ui.judge("events");
   await ui.visit("Routes");
   await see(ui.card("Certificates").getByRole("row", { name: "shop.localhost" }), "Valid");

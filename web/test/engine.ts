@@ -68,7 +68,7 @@ async function removal(ui: Dashboard) {
   await ui.visit("Disk");
   await see(ui.card("Space"), "are free");
   await ui.visit("Events");
-  await see(ui.row(/app.*destroy/), "root@");
+  await see(ui.event(/Container app.* was removed/), "root@");
 }
 
 async function firstStack(ui: Dashboard) {

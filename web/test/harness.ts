@@ -137,6 +137,10 @@ export class Dashboard {
     return this.page.getByRole("row").filter({ hasText: text });
   }
 
+  event(text: string | RegExp) {
+    return this.page.locator(".timeline li").filter({ hasText: text });
+  }
+
   /** Opens the dialog of an action. */
   async ask(button: string) {
     await this.page.getByRole("button", { name: button, exact: true }).click();

@@ -1,6 +1,8 @@
 // The parts of Docker's objects that the page reads. The OpenAPI document leaves these objects
 // opaque; lib/wire/src/docker has them in full.
 
+import type { V1 } from "./client";
+
 export type Labels = Record<string, string>;
 
 interface Stored<Spec> {
@@ -79,6 +81,9 @@ export interface Service extends Stored<ServiceSpec> {
     Following?: AutomationNote;
     /** Only for a service with a route. */
     UpdateRules?: { Order: string; FailureAction: string };
+    /** Only for a scheduled job. */
+    LastRun?: { Run: number; State: V1["RunState"]; StartedAt: string; EndedAt?: string };
+    NextRun?: string;
     Rebalance?: { Requested?: boolean; Moving?: boolean; Failure?: string };
   };
 }

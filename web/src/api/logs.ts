@@ -1,11 +1,15 @@
 // The two sources of log lines, in one form.
 
-import { printable } from "../format";
-import { ApiError, type Route, withQuery } from "./client";
-import { connect, follow, type Follower, lineSplitter } from "./stream";
+import { uncoloured } from "../ansi";
+import type { Range } from "../range";
+import { ApiError, type V1, v1Path, withQuery } from "./client";
+import { connect, type Follower, followPath, lineSplitter } from "./stream";
 
-/** The rest of a longer line is dropped. */
-const LINE_CHARS_MAX = 4000;
+/** The rest of a longer line is dropped: on the screen, and in a file. */
+const SHOWN_LINE_CHARS_MAX = 4000;
+const SAVED_LINE_CHARS_MAX = 1 << 20;
+/** How many of a container's last lines the page searches, as Docker's route can't. */
+const SEARCHED_LINES_MAX = 20_000;
 const FRAME_HEADER_BYTES = 8;
 
 export interface LogLine {
@@ -14,57 +18,86 @@ export interface LogLine {
   /** The replica that wrote it, and its node. */
   source?: string;
   node?: string;
+  /** As the program wrote it, with its escape sequences. */
   text: string;
-  kind: "stdout" | "stderr" | "exit";
+  /** An `exit` and a `crash` are the end of a container, with the code 0 and with another. */
+  kind: "stdout" | "stderr" | "exit" | "crash";
+}
+
+/** The lines of a range of time that contain `search`, in any case. */
+export interface LogFilter extends Range {
+  search: string;
+}
+
+interface LogQuestion extends LogFilter {
+  /** Only so many past lines of each container. Without it, long lines also stay whole. */
+  tail?: number;
+  follow: boolean;
 }
 
 export interface LogReader extends Follower<LogLine> {
   silent(node: string): void;
+  /** All lines have come. */
+  done(): void;
 }
 
-/** Follows the lines that contain `search`, in any case. Returns the function that stops it. */
-export type LogSource = (search: string, reader: LogReader) => () => void;
+/** Begins to read a log. Returns the function that stops it. */
+export type LogSource = (question: LogQuestion, reader: LogReader) => () => void;
 
 export const literally = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
-const clipped = (text: string) =>
-  printable(text.length > LINE_CHARS_MAX ? `${text.slice(0, LINE_CHARS_MAX)}…` : text);
+const charsMax = ({ tail }: LogQuestion) => (tail ? SHOWN_LINE_CHARS_MAX : SAVED_LINE_CHARS_MAX);
 
-/** The nodes search. `tail` is the number of past lines of each container. */
+const clipped = (text: string, max: number) =>
+  text.length > max ? `${text.slice(0, max)}…` : text;
+
+/** Reads one answer to its end. */
+const readOnce = (path: string, data: (bytes: Uint8Array) => void, reader: LogReader) =>
+  connect(path, {
+    open: reader.open,
+    data,
+    end: (result) => (result instanceof ApiError ? reader.broken?.(result) : reader.done()),
+  }).close;
+
+/** The nodes apply the filter. */
 export const taskLogs =
-  (route: Extract<Route, `${string}/logs`>, name: string, tail: number): LogSource =>
-  (search, reader) => {
-    const query = { tail, follow: true, grep: search && `(?i)${literally(search)}` };
-    return follow(route, () => ({ name, query }), {
-      ...reader,
-      line(line) {
-        if (line.Type === "silent") return reader.silent(line.Value.Node);
-        const { Time, Service, Slot, Node, Stream, Text } = line.Value;
-        const source = `${Service}.${Slot || Node}`;
-        reader.line({ time: Time, source, node: Node, text: clipped(Text), kind: Stream });
-      },
-    });
+  (of: "stacks" | "services" | "tasks", name: string): LogSource =>
+  (question, reader) => {
+    const { search, ...rest } = question;
+    const query = { ...rest, grep: search && `(?i)${literally(search)}` };
+    const path = withQuery(v1Path(`/${of}/{name}/logs`, name), query);
+    const line = (line: V1["LogsLine"]) => {
+      if (line.Type === "silent") return reader.silent(line.Value.Node);
+      const { Time, Service, Slot, Node, Stream, Text } = line.Value;
+      const [source, text] = [`${Service}.${Slot || Node}`, clipped(Text, charsMax(question))];
+      reader.line({ time: Time, source, node: Node, text, kind: Stream });
+    };
+    if (question.follow) return followPath(() => path, { ...reader, line });
+    const split = lineSplitter((text) => text && line(JSON.parse(text)));
+    return readOnce(path, split, reader);
   };
 
-/** Docker's route can't search, so the page searches the last lines. It ends with the container. */
+/** The log of one of this engine's containers. It ends with the container. */
 export const containerLogs =
   (id: string, tty: boolean): LogSource =>
-  (search, reader) => {
+  (question, reader) => {
+    const { search, since, until, follow } = question;
     const lines = (kind: LogLine["kind"]) =>
-      lineSplitter((line) => {
-        const space = line.indexOf(" ");
-        const text = clipped(line.slice(space + 1));
-        if (!text.toLowerCase().includes(search.toLowerCase())) return;
-        reader.line({ time: line.slice(0, space), text, kind });
-      }, 2 * LINE_CHARS_MAX);
+      lineSplitter(
+        (line) => {
+          const space = line.indexOf(" ");
+          const text = clipped(line.slice(space + 1), charsMax(question));
+          if (search && !uncoloured(text).toLowerCase().includes(search.toLowerCase())) return;
+          reader.line({ time: line.slice(0, space), text, kind });
+        },
+        2 * charsMax(question),
+      );
     const [stdout, stderr] = [lines("stdout"), lines("stderr")];
-    const tail = search ? 20_000 : 2000;
-    const query = { stdout: true, stderr: true, timestamps: true, follow: true, tail };
-    return connect(withQuery(`/api/v1.51/containers/${id}/logs`, query), {
-      open: reader.open,
-      data: tty ? stdout : frameSplitter((stream, body) => (stream === 2 ? stderr : stdout)(body)),
-      end: (result) => result instanceof ApiError && reader.broken?.(result),
-    }).close;
+    // Docker's route takes the tail first, so a range that has ended would get none of it.
+    const tail = until ? undefined : question.tail && (search ? SEARCHED_LINES_MAX : question.tail);
+    const query = { stdout: true, stderr: true, timestamps: true, since, until, follow, tail };
+    const data = tty ? stdout : frameSplitter((to, body) => (to === 2 ? stderr : stdout)(body));
+    return readOnce(withQuery(`/api/v1.51/containers/${id}/logs`, query), data, reader);
   };
 
 /** Docker's frames begin with the stream's number, three zeros, and the length. */

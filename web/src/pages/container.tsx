@@ -68,7 +68,7 @@ function Found({ container }: { container: Container }) {
       <Tabs
         tabs={{
           overview,
-          logs: <Logs id={State.StartedAt} source={containerLogs(Id, Config.Tty)} />,
+          logs: <Logs id={State.StartedAt} name={name} source={containerLogs(Id, Config.Tty)} />,
           terminal: canWrite("admin") && <Terminal target={{ container: shortId(Id) }} />,
           settings: <Settings container={container} />,
         }}

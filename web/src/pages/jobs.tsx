@@ -1,51 +1,48 @@
-// Jobs and their runs.
+// The jobs, and the log of one run.
 
 import { runNow } from "../actions/service";
-import { ifAllowed, v1, type V1 } from "../api/client";
+import { ifAllowed, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { duration, sortedBy } from "../format";
+import { sortedBy } from "../format";
 import { serviceLink } from "../parts/links";
-import { revisionOf } from "../parts/rollout";
-import { code } from "../parts/settings";
+import { TaskLogs } from "../parts/logs";
+import { moment, runHref, runState, Schedule, took, useRuns } from "../parts/runs";
+import { rangeOfRun } from "../range";
 import { cluster } from "../state/cluster";
-import { useLoad } from "../state/load";
-import { isJob, scheduleOf, serviceState, state } from "../state/objects";
+import { isJob, scheduleOf, serviceState, tasksOf } from "../state/objects";
+import { href, route } from "../state/route";
 import { Do } from "../ui/action";
-import { Card, Loaded, Page } from "../ui/layout";
+import { Card, Empty, Loaded, Missing, Page } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, When } from "../ui/text";
 
-const TONES = {
-  waiting: "busy",
-  running: "busy",
-  completed: "ok",
-  failed: "bad",
-  replaced: "idle",
-  skipped: "warn",
-} as const;
-
-const badge = (run: V1["Run"]) => <Badge {...state(TONES[run.State], run.State)} />;
-
-function useRuns(service: Service) {
-  const load = () => v1("get", "/services/{name}/runs", { name: service.ID });
-  return useLoad(service.ID, load, { on: [revisionOf(service)] });
-}
-
-const next = (runs: V1["Runs"] | undefined) =>
-  runs?.Next && (
-    <span class="muted">
-      next <When time={runs.Next} />
-    </span>
-  );
-
-function LastRun({ service }: { service: Service }) {
-  const runs = useRuns(service).data;
-  const last = runs?.Runs.at(-1);
+function lastRun(service: Service) {
+  const run = service.Shoal?.LastRun;
+  if (!scheduleOf(service)) return <Badge {...serviceState(service)} />;
+  if (!run) return <span class="muted">It has not run yet</span>;
   return (
     <span class="row">
-      {last && [badge(last), <When time={last.Due} />]}
-      {next(runs)}
+      <Badge {...runState(run)} />
+      <When time={run.StartedAt} />
     </span>
+  );
+}
+
+const nextRun = ({ Shoal }: Service) => Shoal?.NextRun && <When time={Shoal.NextRun} />;
+
+function buttons(service: Service) {
+  const { Name } = service.Spec;
+  const run = service.Shoal?.LastRun;
+  const log = run ? runHref(service, run) : !scheduleOf(service) && href("services", Name, "logs");
+  return (
+    <>
+      {log && (
+        <a class="button" href={log} aria-label={`Log of ${Name}`}>
+          Log
+        </a>
+      )}
+      {scheduleOf(service) && <Do action={runNow(service)} />}
+    </>
   );
 }
 
@@ -69,10 +66,11 @@ export function Jobs() {
           }}
           columns={[
             { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },
-            { title: "State", class: "wide", cell: (it) => <Badge {...serviceState(it)} /> },
-            { title: "Schedule", class: "wide", cell: (it) => code(scheduleOf(it)) },
-            { title: "Runs", cell: (it) => scheduleOf(it) && <LastRun service={it} /> },
-            { title: "", cell: (it) => scheduleOf(it) && <Do action={runNow(it)} /> },
+            { title: "Last run", cell: lastRun },
+            { title: "Took", cell: ({ Shoal }) => Shoal?.LastRun && took(Shoal.LastRun) },
+            { title: "Schedule", cell: (it) => <Schedule service={it} /> },
+            { title: "Next run", cell: nextRun },
+            { title: "", cell: buttons },
           ]}
         />
       </Card>
@@ -80,27 +78,62 @@ export function Jobs() {
   );
 }
 
-export function Runs({ service }: { service: Service }) {
+/** The address is `#/jobs/NAME/RUN`. Without a number it shows the newest run that has begun. */
+export function RunPage({ name }: { name: string }) {
+  const service = [...cluster.use().service.values()].find((it) => it.Spec.Name === name);
+  if (!service || !scheduleOf(service)) return <Missing kind="scheduled job" name={name} />;
+  return <KeptRun service={service} />;
+}
+
+const summary = (run: V1["Run"]) =>
+  [
+    `${run.Manual ? "Started by hand" : "Started on schedule"}: ${moment(run.StartedAt ?? run.Due)}`,
+    took(run) && `took ${took(run)}`,
+  ]
+    .filter(Boolean)
+    .join(" · ");
+
+function KeptRun({ service }: { service: Service }) {
+  const { Name } = service.Spec;
+  const wanted = route.use()[2] ?? service.Shoal?.LastRun?.Run ?? 1;
   const runs = useRuns(service);
-  const took = ({ StartedAt, EndedAt }: V1["Run"]) =>
-    StartedAt && EndedAt && duration(Date.parse(EndedAt) - Date.parse(StartedAt));
+  const begun = runs.data?.Runs.filter((it) => it.StartedAt) ?? [];
+  const index = begun.findIndex((it) => it.Run === Number(wanted));
+  const run = begun[index];
+  const step = (to: V1["Run"] | undefined, text: string) =>
+    to && (
+      <a class="button" href={runHref(service, to)}>
+        {text}
+      </a>
+    );
   return (
-    <Card title="Runs" aside={next(runs.data)}>
+    <Page
+      title={`Run ${wanted} of ${Name}`}
+      parents={{ Jobs: href("jobs"), [Name]: href("services", Name) }}
+      state={run && runState(run)}
+      summary={run && summary(run)}
+      actions={run && [step(begun[index - 1], "Previous run"), step(begun[index + 1], "Next run")]}
+    >
       <Loaded from={runs}>
-        {({ Runs }) => (
-          <Table
-            rows={Runs.toReversed()}
-            keyOf={(it) => it.Run}
-            empty={{ icon: "jobs", title: "It has not run yet" }}
-            columns={[
-              { title: "Run", cell: (it) => `${it.Run}${it.Manual ? ", by hand" : ""}` },
-              { title: "State", cell: badge },
-              { title: "Due", cell: (it) => <When time={it.Due} /> },
-              { title: "Took", class: "number", cell: took },
-            ]}
-          />
-        )}
+        {() =>
+          run ? (
+            <TaskLogs
+              of="services"
+              name={service.ID}
+              tasks={tasksOf(service)}
+              range={rangeOfRun(begun, run)}
+            />
+          ) : (
+            <Card>
+              <Empty
+                icon="jobs"
+                title="This run has no log"
+                text="It has not begun, or it is too old to be remembered."
+              />
+            </Card>
+          )
+        }
       </Loaded>
-    </Card>
+    </Page>
   );
 }

@@ -18,6 +18,7 @@ import { Events } from "../parts/events";
 import { TaskLogs } from "../parts/logs";
 import { Changes } from "../parts/plan";
 import { Explanation, Rollout } from "../parts/rollout";
+import { Runs } from "../parts/runs";
 import { ServiceSettings } from "../parts/settings";
 import { imageOf, ports, ServiceTable, TaskCard } from "../parts/tables";
 import { Usage } from "../parts/usage";
@@ -29,7 +30,6 @@ import { href } from "../state/route";
 import { Do } from "../ui/action";
 import { Card, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
 import { Prose } from "../ui/text";
-import { Runs } from "./jobs";
 import { RouteCard } from "./routes";
 
 export const Services = () => (

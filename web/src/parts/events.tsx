@@ -1,129 +1,138 @@
-// What has happened in the last day, and who did it.
+// What has happened, and who did it. The daemon writes the sentences.
 
-import { useEffect, useState } from "preact/hooks";
-import { hasRole, type V1 } from "../api/client";
-import { follow } from "../api/stream";
-import { imageName, printable, shortId } from "../format";
-import { cluster } from "../state/cluster";
-import type { Loading } from "../state/load";
-import { throttled } from "../state/observable";
+import { useState } from "preact/hooks";
+import type { V1 } from "../api/client";
+import { clock, day, number, printable } from "../format";
+import type { Range } from "../range";
+import { cluster, groupBy } from "../state/cluster";
+import { useJournal } from "../state/journal";
+import { stackOf } from "../state/objects";
+import { href } from "../state/route";
 import { inCluster } from "../state/status";
-import { Card, Choice, Loaded, Partial } from "../ui/layout";
-import { Table } from "../ui/table";
-import { When } from "../ui/text";
-import { Link } from "./links";
+import { Icon } from "../ui/icon";
+import { Card, Choice, Empty, Loaded, Partial, Search } from "../ui/layout";
+import { RangeChoice } from "../ui/range";
 
 const EVENTS_MAX = 1000;
+const PAGE_EVENTS = 100;
 
-const TYPES = {
-  Changes: ["stack", "service", "node", "secret", "config", "condition"],
-  Tasks: ["task"],
-  Containers: ["container"],
-  All: [],
-};
+const SPANS: [string, string][] = [
+  ["1h", "Last hour"],
+  ["24h", "Last 24 hours"],
+  ["168h", "Last 7 days"],
+  ["720h", "Last 30 days"],
+];
+const AMOUNTS = ["Important", "All"] as const;
+const TONES = { neutral: "idle", good: "ok", warning: "warn", bad: "bad" } as const;
+/** The colour and the icon of an event, in words. */
+const TONE_WORDS = { neutral: "", good: "Good news: ", warning: "Warning: ", bad: "Problem: " };
 
 type Event = V1["Event"];
 type About = { service?: string; stack?: string; node?: string };
 
-function useEvents(about: About, type: string[]) {
-  const [shown, setShown] = useState<Loading<Event[]> & { silent?: string[] }>({});
-  useEffect(() => {
-    let events: Event[] = [];
-    let [synced, stopped] = [false, false];
-    const silent = new Set<string>();
-    const show = throttled(250, () => {
-      events = events.slice(-EVENTS_MAX);
-      if (synced && !stopped) setShown({ data: events.toReversed(), silent: [...silent] });
-    });
-    const filters = type.length ? JSON.stringify({ type }) : undefined;
-    const query = { ...about, filters, since: "24h", tail: EVENTS_MAX, follow: true };
-    setShown({});
-    const stop = follow("/events", () => ({ query }), {
-      open() {
-        [events, synced] = [[], false];
-        silent.clear();
-      },
-      line(line) {
-        if (line.Type === "event") {
-          events.push(line.Value);
-          if (synced && line.Value.Scope === "local") silent.delete(line.Value.Node ?? "");
-        } else if (line.Type === "silent") silent.add(line.Value.Node);
-        else synced = true;
-        show();
-      },
-      broken: (error) => setShown((old) => ({ ...old, error })),
-    });
-    return () => {
-      stopped = true;
-      stop();
-    };
-    // eslint-disable-next-line react-hooks/exhaustive-deps -- `about` is a new object in each render, so its text is compared.
-  }, [JSON.stringify(about), type]);
-  return shown;
+/** The names in an event that have a page now, with their addresses. */
+function linksOf({ Type, ID, Attributes, Node, NodeID }: Event) {
+  const { service, task, node, volume } = cluster.value;
+  const services = [...service.values()];
+  const { name = "", "com.docker.swarm.service.name": owner } = Attributes;
+  // The id of a condition ends with that of its subject.
+  const id = ID.slice(ID.indexOf("/") + 1);
+  const links = new Map<string, string>();
+  if (Node && NodeID && node.has(NodeID)) links.set(Node, href("nodes", NodeID));
+  if (Type === "stack" && services.some((it) => stackOf(it) === name)) {
+    links.set(name, href("stacks", name));
+  }
+  for (const it of [Type === "service" && name, owner, Attributes.cause]) {
+    if (!it || !services.some(({ Spec }) => Spec.Name === it)) continue;
+    links.set(it, href("services", it));
+    if (Type === "task") links.set(name, href("services", it));
+  }
+  if (task.has(id)) links.set(name, href("tasks", id));
+  if (volume.has(id)) links.set(name, href("volumes", id));
+  if (Type === "secret" || Type === "config") links.set(name, href("secrets"));
+  return links;
 }
 
-const nameOf = ({ Type, Node, Attributes, ID }: Event) =>
-  (Type === "node" && Node) || (Attributes.name ?? shortId(ID));
-
-function object(event: Event) {
-  const { service, task, node } = cluster.value;
-  const [to, exists] = service.has(event.ID)
-    ? ["services", nameOf(event)]
-    : [`${event.Type}s`, (task.has(event.ID) || node.has(event.ID)) && event.ID];
-  return (
-    <>
-      <span class="muted">{event.Type} </span>
-      {exists ? <Link to={to} name={exists} text={nameOf(event)} /> : printable(nameOf(event))}
-    </>
-  );
+/** The sentence, in which the first mention of each object leads to its page. */
+function linked(event: Event) {
+  const links = linksOf(event);
+  const link = (word: string) => {
+    const to = links.get(word);
+    links.delete(word);
+    return to ? <a href={to}>{word}</a> : word;
+  };
+  return printable(event.Text)
+    .split("`")
+    .map((part, index) =>
+      index % 2 ? <code>{part}</code> : part.split(/([\w-]+(?:\.[\w-]+)*)/).map(link),
+    );
 }
 
-/** The attributes `x.old` and `x.new` become `x 1 → 2`. */
-function details({ Attributes: all }: Event): string {
-  const changed = Object.keys(all).flatMap((key) => /^(.*)\.new$/.exec(key)?.[1] ?? []);
-  const changes = changed.map((key) => {
-    const values = [all[`${key}.old`], all[`${key}.new`]].flatMap((it) => it || []);
-    return `${key.replace("updatestate", "rollout")} ${values.map(imageName).join(" → ")}`;
-  });
-  const plain = ["version", "exitCode", "signal"].map((key) => all[key] && `${key} ${all[key]}`);
-  return printable([...changes, ...plain, all.kind, all.reason].filter(Boolean).join(", "));
-}
-
-const what = (event: Event) => (
-  <>
-    <b>{printable(event.Action)}</b> {details(event)}
-    {event.Author && <p class="muted narrow">{event.Author}</p>}
-  </>
+const row = (event: Event) => (
+  <li key={`${event.Time} ${event.ID} ${event.Action}`} class={TONES[event.Tone]}>
+    <time title={new Date(event.Time).toString()}>{clock(event.Time)}</time>
+    <Icon name={TONES[event.Tone]} />
+    <p title={printable(`${event.Type} ${event.Action}`)}>
+      <span class="unseen">{TONE_WORDS[event.Tone]}</span>
+      {linked(event)}
+    </p>
+    {event.Author && <span class="muted author">by {printable(event.Author)}</span>}
+  </li>
 );
 
-export function Events({ about = {} }: { about?: About }) {
-  const [kind, setKind] = useState<keyof typeof TYPES>(inCluster() ? "Changes" : "All");
-  const events = useEvents(about, TYPES[kind]);
-  // Only admins get the events of containers.
-  const kinds = (Object.keys(TYPES) as (keyof typeof TYPES)[]).filter(
-    (name) => name !== "Containers" || hasRole("admin"),
+/** The events under their days, the newest first. */
+function Timeline({ events, search }: { events: Event[]; search: string }) {
+  const [limit, setLimit] = useState(PAGE_EVENTS);
+  const wanted = search.toLowerCase();
+  const found = events.filter((it) =>
+    `${it.Text} ${it.Author ?? ""}`.toLowerCase().includes(wanted),
   );
-  const aside = <Choice label="Kind of events" options={kinds} value={kind} onChange={setKind} />;
+  const days = groupBy(found.slice(0, limit), (it) => day(it.Time));
   return (
-    <Card title="The last 24 hours" aside={inCluster() && aside}>
+    <div class="timeline">
+      {[...days].map(([date, all]) => (
+        <div key={date}>
+          <h2>{date}</h2>
+          <ul>{all.map(row)}</ul>
+        </div>
+      ))}
+      {!events.length && <Empty icon="events" title="Nothing has happened in this time" />}
+      {events.length > 0 && !found.length && <Empty icon="search" title="Nothing matches" />}
+      {found.length > limit ? (
+        <button class="more" onClick={() => setLimit(2 * limit)}>
+          Show earlier events
+        </button>
+      ) : (
+        events.length >= EVENTS_MAX && (
+          <p class="muted">
+            Only the newest {number(EVENTS_MAX)} events were read. Choose a custom range to go
+            further back.
+          </p>
+        )
+      )}
+    </div>
+  );
+}
+
+export function Events({ about = {} }: { about?: About }) {
+  // On a single engine, what happens to containers is all that there is to read.
+  const [amount, setAmount] = useState<(typeof AMOUNTS)[number]>(inCluster() ? "Important" : "All");
+  const [range, setRange] = useState<Range>({ since: "24h" });
+  const [search, setSearch] = useState("");
+  const important = amount === "Important" || undefined;
+  const events = useJournal("/events", { ...about, ...range, important, tail: EVENTS_MAX });
+  cluster.use();
+  return (
+    <Card>
+      <div class="toolbar filters">
+        <Search label="Filter events" value={search} onInput={setSearch} />
+        <RangeChoice spans={SPANS} value={range} onChange={setRange} />
+        <div class="row last">
+          <Choice label="Which events" options={AMOUNTS} value={amount} onChange={setAmount} />
+        </div>
+      </div>
       <Partial nodes={events.silent ?? []} />
-      <Loaded from={events}>
-        {(rows) => (
-          <Table
-            rows={rows}
-            keyOf={(it) => `${it.Time} ${it.ID} ${it.Action}`}
-            filter="Filter events"
-            empty={{ icon: "events", title: "Nothing has happened" }}
-            columns={[
-              { title: "When", cell: (it) => <When time={it.Time} /> },
-              { title: "Object", value: (it) => `${it.Type} ${nameOf(it)}`, cell: object },
-              { title: "What", value: (it) => `${it.Action} ${details(it)}`, cell: what },
-              { title: "Who", class: "wide", value: (it) => it.Author ?? "" },
-              inCluster() && { title: "Node", class: "wide", value: (it) => it.Node ?? "" },
-            ]}
-          />
-        )}
-      </Loaded>
+      <Loaded from={events}>{(all) => <Timeline events={all} search={search} />}</Loaded>
     </Card>
   );
 }

@@ -1,152 +1,202 @@
-// A live log. It keeps a bounded number of lines, and draws only the last of them, so a flood costs
-// little more than a trickle.
+// A log with its filters. It draws only its last lines, so a flood costs little more than a trickle.
 
+import type { ComponentChildren as Children } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { literally, type LogLine, type LogSource, taskLogs } from "../api/logs";
 import type { Task } from "../api/docker";
-import { clock, counted, printable } from "../format";
+import { type LogFilter, type LogSource, taskLogs } from "../api/logs";
+import { counted, naturally } from "../format";
+import { isWithin, type Range } from "../range";
 import { cluster } from "../state/cluster";
 import { type Loading, useSettled } from "../state/load";
-import { taskName } from "../state/objects";
-import { throttled } from "../state/observable";
-import { Card, Empty, Partial, Search, Skeleton, Unread } from "../ui/layout";
+import { byTime, KEPT_LINES_MAX, type Numbered, readFile, useLines } from "../state/log";
+import { stackOf, taskName } from "../state/objects";
+import { Card, Empty, Failure, Note, Partial, Search, Skeleton, Unread } from "../ui/layout";
+import { RangeChoice } from "../ui/range";
+import { logRows } from "./log-rows";
 
-const KEPT_LINES_MAX = 10_000;
 const PAGE_LINES = 200;
-const DRAW_GAP_MS = 200;
+const TAIL_LINES_MAX = 1000;
 
-type Numbered = LogLine & { key: number | string };
-const byTime = (a: LogLine, b: LogLine) => (a.time < b.time ? -1 : +(a.time > b.time));
+const SPANS: [string, string][] = [
+  ["", "Any time"],
+  ["15m", "Last 15 minutes"],
+  ["1h", "Last hour"],
+  ["6h", "Last 6 hours"],
+  ["24h", "Last 24 hours"],
+];
 
-function useLines(key: string, source: LogSource, search: string) {
-  const [shown, setShown] = useState<Loading<Numbered[]> & { silent?: string[] }>({});
-  useEffect(() => {
-    let lines: Numbered[] = [];
-    let [count, stopped] = [0, false];
-    const silent = new Set<string>();
-    const trim = () => (lines = lines.sort(byTime).slice(-KEPT_LINES_MAX));
-    const draw = throttled(DRAW_GAP_MS, () => {
-      if (!stopped) setShown({ data: [...trim()], silent: [...silent] });
-    });
-    const stop = source(search, {
-      open() {
-        lines = [];
-        silent.clear();
-        setTimeout(draw, DRAW_GAP_MS);
-      },
-      line(line) {
-        // A hidden tab gets messages, but hardly any timers.
-        if (lines.push({ ...line, key: count++ }) > 2 * KEPT_LINES_MAX) trim();
-        silent.delete(line.node ?? "");
-        draw();
-      },
-      silent(node) {
-        silent.add(node);
-        draw();
-      },
-      broken: (error) => setShown((old) => ({ ...old, error })),
-    });
-    return () => {
-      stopped = true;
-      stop();
-    };
-    // eslint-disable-next-line react-hooks/exhaustive-deps -- `source` is a new function in each render, and `key` stands for it.
-  }, [key, search]);
-  return shown;
-}
+const exitsOf = (task: Task) =>
+  task.Shoal.Exits.map(({ At, ExitCode, Reason }): Numbered => ({
+    key: task.ID + At,
+    time: At,
+    source: taskName(task),
+    text: Reason || `exited with code ${ExitCode}`,
+    kind: ExitCode ? "crash" : "exit",
+  }));
 
-/** The logs of a stack, a service or a task, with a line for each end of one of its containers. */
-export function TaskLogs(props: {
+interface TaskLogsProps {
   of: "stacks" | "services" | "tasks";
   name: string;
   tasks: Task[];
-}) {
-  const { of, name, tasks } = props;
-  // How many lines each container may send depends on how many there are.
-  if (!cluster.value.loaded.tasks) return <Skeleton />;
-  const tail = Math.min(1000, Math.ceil(KEPT_LINES_MAX / 2 / (tasks.length || 1)));
-  const exits = tasks.flatMap((task) =>
-    task.Shoal.Exits.map((exit): Numbered => {
-      const text = printable(exit.Reason || `exited with ${exit.ExitCode}`);
-      return { key: task.ID + exit.At, time: exit.At, source: taskName(task), text, kind: "exit" };
-    }),
-  );
-  return <Logs id={name} source={taskLogs(`/${of}/{name}/logs`, name, tail)} exits={exits} />;
+  /** Shows only this time, in place of the choice of a range. */
+  range?: Range;
 }
 
-/** The stream begins again when `id` changes. */
-export function Logs(props: { id: string; source: LogSource; exits?: Numbered[] }) {
-  const [typed, setTyped] = useState("");
-  const search = useSettled(typed);
-  const { data, error, silent = [] } = useLines(props.id, props.source, search);
-  /** While the user reads, the lines stand still. */
-  const [paused, setPaused] = useState<{ lines: Numbered[]; limit: number }>();
-  useEffect(() => setPaused(undefined), [search]);
+/** The logs of a stack, a service or a task, with a line for each end of one of its containers. */
+export function TaskLogs({ of, name, range, ...props }: TaskLogsProps) {
+  const [chosen, setChosen] = useState("");
+  const { service: all, loaded } = cluster.value;
+  // How many lines each container may send depends on how many there are.
+  if (!loaded.tasks) return <Skeleton />;
+  const services = of === "stacks" ? [...all.values()].filter((it) => stackOf(it) === name) : [];
+  const only = services.find((it) => it.Spec.Name === chosen);
+  const tasks = props.tasks.filter((task) => !only || task.ServiceID === only.ID);
+  const task = of === "tasks" && tasks[0];
+  const names = services.map((it) => it.Spec.Name).sort(naturally);
+  return (
+    <Logs
+      id={only?.ID ?? name}
+      name={task ? taskName(task) : ((only ?? all.get(name))?.Spec.Name ?? name)}
+      source={only ? taskLogs("services", only.ID) : taskLogs(of, name)}
+      tail={Math.min(TAIL_LINES_MAX, Math.ceil(KEPT_LINES_MAX / 2 / (tasks.length || 1)))}
+      exits={tasks.flatMap(exitsOf)}
+      range={range}
+    >
+      {names.length > 1 && (
+        <select
+          aria-label="Service"
+          value={only ? chosen : ""}
+          onChange={(event) => setChosen(event.currentTarget.value)}
+        >
+          <option value="">All services</option>
+          {names.map((it) => (
+            <option key={it}>{it}</option>
+          ))}
+        </select>
+      )}
+    </Logs>
+  );
+}
 
-  const exits = search ? [] : (props.exits ?? []);
-  const lines = paused?.lines ?? [...(data ?? []), ...exits].sort(byTime);
-  const limit = paused?.limit ?? PAGE_LINES;
-  const box = useRef<HTMLDivElement>(null);
-  const fromEnd = useRef(0);
-  useLayoutEffect(() => {
-    const element = box.current!;
-    element.scrollTop = element.scrollHeight - (paused ? fromEnd.current : 0);
-    // eslint-disable-next-line react-hooks/exhaustive-deps -- A paused log scrolls only when it shows older lines.
-  }, [paused ? limit : lines]);
-  const scrolled = () => {
-    const { scrollHeight, scrollTop, clientHeight } = box.current!;
-    fromEnd.current = scrollHeight - scrollTop;
-    if (!paused && fromEnd.current > clientHeight + 40) setPaused({ lines, limit });
-  };
-  const toggle = () => {
-    scrolled();
-    setPaused(paused ? undefined : { lines, limit });
-  };
+interface LogsProps {
+  /** The stream begins again when this changes. */
+  id: string;
+  /** The beginning of a downloaded file's name. */
+  name: string;
+  source: LogSource;
+  /** How many past lines are asked of each container. */
+  tail?: number;
+  exits?: Numbered[];
+  range?: Range;
+  /** Further filters. */
+  children?: Children;
+}
+
+export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: LogsProps) {
+  const [typed, setTyped] = useState("");
+  const [chosen, setChosen] = useState<Range>({});
+  const range = props.range ?? chosen;
+  const filter = { ...range, search: useSettled(typed) };
+  const { search, since, until } = filter;
+  const { data, error, silent = [], isCut } = useLines(id, source, filter, tail);
+  const exits = (props.exits ?? []).filter((it) => data && !search && isWithin(range, it.time));
+  const view = useView([...(data ?? []), ...exits].sort(byTime), [id, search, since, until].join());
+  const { lines, limit, isPaused } = view;
+  const download = useDownload(name, source, filter);
   return (
     <Card>
-      <div class="toolbar">
+      <div class="toolbar filters">
         <Search label="Search the log" value={typed} onInput={setTyped} />
-        <span class="muted wide">{counted(lines.length, "line")}</span>
-        <button class={paused && "primary"} onClick={toggle}>
-          {paused ? "Follow" : "Pause"}
-        </button>
+        {props.children}
+        {!props.range && <RangeChoice spans={SPANS} value={chosen} onChange={setChosen} />}
+        <div class="row last">
+          <span class="muted wide">{counted(lines.length, "line")}</span>
+          {download.button}
+          {!until && (
+            <button class={isPaused ? "primary" : undefined} onClick={view.toggle}>
+              {isPaused ? "Follow" : "Pause"}
+            </button>
+          )}
+        </div>
       </div>
+      {download.outcome}
       <Unread error={error} />
       <Partial nodes={silent} />
-      <div class="log" ref={box} role="group" aria-label="Log" tabIndex={0} onScroll={scrolled}>
-        {lines.length > limit && (
-          <button class="more" onClick={() => setPaused({ lines, limit: limit + 2 * PAGE_LINES })}>
+      <div class="log" role="group" aria-label="Log" tabIndex={0} {...view.box}>
+        {lines.length > limit ? (
+          <button class="more" onClick={view.showEarlier}>
             Show earlier lines
           </button>
+        ) : (
+          isCut && <p>There may be earlier lines. Choose a shorter range, or download this one.</p>
         )}
-        {lines.slice(-limit).map((line) => row(line, search))}
-        {data && !lines.length && (
-          <Empty icon="events" title={search ? "No line matches" : "No output yet"} />
-        )}
+        {logRows(lines.slice(-limit), search)}
+        {!data && !error && <Skeleton />}
+        {data && !lines.length && <Nothing {...filter} />}
       </div>
     </Card>
   );
 }
 
-/** A replica keeps its colour from visit to visit. */
-const hue = (name: string) =>
-  190 + ([...name].reduce((sum, it) => sum + 47 * it.charCodeAt(0), 0) % 150);
+function Nothing({ search, since, until }: LogFilter) {
+  if (search) return <Empty icon="search" title="No line matches" />;
+  if (!since && !until) return <Empty icon="events" title="No output yet" />;
+  const text = "The log of a task that was removed is kept for a day.";
+  return <Empty icon="events" title="No output in this time" text={text} />;
+}
 
-function row({ key, time, source, node, text, kind }: Numbered, search: string) {
-  const pieces = search ? text.split(new RegExp(`(${literally(search)})`, "i"), 41) : [];
-  const marked = pieces.map((it, index) => (index % 2 ? <mark>{it}</mark> : it));
-  return (
-    <div key={key} class={kind}>
-      <time title={time}>{clock(time)}</time>
-      {source && (
-        <b title={node} style={{ "--hue": hue(source) }}>
-          {source}
-        </b>
-      )}
-      <span>
-        {marked}
-        {text.slice(pieces.join("").length)}
-      </span>
-    </div>
-  );
+/** Keeps the box at its newest line. While the user reads, the lines stand still until `question` changes. */
+function useView(newest: Numbered[], question: string) {
+  const [paused, setPaused] = useState<{ lines: Numbered[]; limit: number }>();
+  useEffect(() => setPaused(undefined), [question]);
+  const { lines, limit } = paused ?? { lines: newest, limit: PAGE_LINES };
+  const ref = useRef<HTMLDivElement>(null);
+  const fromEnd = useRef(0);
+  useLayoutEffect(() => {
+    const element = ref.current!;
+    element.scrollTop = element.scrollHeight - (paused ? fromEnd.current : 0);
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- A paused log scrolls only when it shows older lines.
+  }, [paused ? limit : lines]);
+  const onScroll = () => {
+    const { scrollHeight, scrollTop, clientHeight } = ref.current!;
+    fromEnd.current = scrollHeight - scrollTop;
+    if (!paused && fromEnd.current > clientHeight + 40) setPaused({ lines, limit });
+  };
+  const toggle = () => {
+    onScroll();
+    setPaused(paused ? undefined : { lines, limit });
+  };
+  const showEarlier = () => {
+    onScroll();
+    setPaused({ lines, limit: limit + 2 * PAGE_LINES });
+  };
+  return { lines, limit, isPaused: !!paused, box: { ref, onScroll }, toggle, showEarlier };
+}
+
+/** A button that saves all lines that pass `filter`, and a note of what the file lacks. */
+function useDownload(name: string, source: LogSource, filter: LogFilter) {
+  const [last, setLast] = useState<Loading<string[]> & { isBusy?: boolean }>({});
+  const save = async () => {
+    setLast({ isBusy: true });
+    const { lines, gaps } = await readFile(source, filter);
+    const href = URL.createObjectURL(new Blob(lines, { type: "text/plain" }));
+    const download = `${name}-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}Z.log`;
+    Object.assign(document.createElement("a"), { href, download }).click();
+    URL.revokeObjectURL(href);
+    setLast({ data: gaps });
+  };
+  const onClick = () => void save().catch((error: Error) => setLast({ error }));
+  const { data: gaps = [], error, isBusy } = last;
+  return {
+    button: (
+      <button disabled={isBusy} onClick={onClick}>
+        Download
+      </button>
+    ),
+    outcome: error ? (
+      <Failure error={error} />
+    ) : (
+      gaps.length > 0 && <Note tone="warn">The download is incomplete. {gaps.join(" ")}</Note>
+    ),
+  };
 }

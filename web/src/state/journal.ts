@@ -18,7 +18,7 @@ const origin = (entry: Entries[keyof Entries]) =>
 /** The newest `tail` entries, the newest first, and the nodes whose entries are missing. */
 export function useJournal<R extends keyof Entries>(
   route: R,
-  query: Call<"get", R>["query"] & { tail: number },
+  query: Call<"get", R>["query"] & { tail: number; until?: string },
 ) {
   const [shown, setShown] = useState<Loading<Entries[R][]> & { silent?: string[] }>({});
   useEffect(() => {
@@ -42,6 +42,8 @@ export function useJournal<R extends keyof Entries>(
           entries.push(line.Value as Entries[R]);
           if (synced) silent.delete(origin(line.Value) || "");
         }
+        // Nothing is added to a range that is over, so it is not asked for again.
+        if (synced && Date.parse(query.until ?? "") <= Date.now()) stop();
         show();
       },
       broken: (error) => setShown((old) => ({ ...old, error })),
