@@ -98,6 +98,7 @@ point_in_time() {
 readme() {
     image python:3.13-slim postgres:17
     cp -r "$examples/shop" shop
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     sed -n '/^```yaml$/,/^```$/{/^```/!p}' "$examples/../README.md" >shop/compose.yaml
     echo DB_PASSWORD=secret >shop/.env
     echo RESTIC_PASSWORD=for-backups >shop/.env.backup
@@ -107,16 +108,14 @@ readme() {
     shoal deploy -c shop/compose.yaml -c folder.yaml
     soon shoal svc exec shop_web python migrate.py
 
-    # Neither can Let's Encrypt, so the certificate is the temporary one.
-    visit() {
-        nsenter --net="$NETNS/manager1" curl -fsSLk --noproxy '*' -m 10 --resolve shop.example.com:443:127.0.0.1 "$@"
-    }
-    soon has 'Orders so far: 0<' visit https://shop.example.com
-    has 'Orders so far: 1<' visit -d product=1 https://shop.example.com/orders
+    # Let's Encrypt can't be reached either, so the certificate is the temporary one.
+    local visit=(nsenter --net="$NETNS/manager1" curl -fsSLk --noproxy '*' -m 10 --resolve shop.example.com:443:127.0.0.1)
+    soon has 'Orders so far: 0<' "${visit[@]}" https://shop.example.com
+    has 'Orders so far: 1<' "${visit[@]}" -d product=1 https://shop.example.com/orders
     soon shoal volume backup shop_data
     sql shop_db 'delete from orders'
     shoal volume restore shop_data
-    soon has 'Orders so far: 1<' visit https://shop.example.com
+    soon has 'Orders so far: 1<' "${visit[@]}" https://shop.example.com
     shoal stack rm shop
 }
 
