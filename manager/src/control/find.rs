@@ -71,7 +71,10 @@ impl Handler for FindNetwork {
 
 impl Handler for FindTask {
     async fn handle(self, call: Call<'_>) -> Result<Task, Failure> {
-        Ok(Task::clone(find_task(call.state, &self.0, |task| call.access.sees(task.stack()))?))
+        let found = find_task(call.state, &self.0, |task| call.access.sees(task.stack()));
+        // A task's name begins with that of its service.
+        let service = self.0.rsplit_once('.').map_or(self.0.as_str(), |(service, _)| service);
+        Ok(Task::clone(found.map_err(|failure| with_full_names(call, service, failure))?))
     }
 }
 

@@ -242,7 +242,9 @@ pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
     match task(api, text).await {
         Err(err) if err.status() == http::StatusCode::NOT_FOUND && !text.is_empty() => {
             let rows = ask(api, ListRepairedTasks).await?.into_iter().flat_map(task_list::rows);
-            let rows = rows.filter(|row| row.task.id.to_string().starts_with(text));
+            let mut rows = rows.filter(|row| row.task.id.to_string().starts_with(text)).peekable();
+            // The leader's error may suggest another name.
+            rows.peek().ok_or(err)?;
             Ok(only_match("task", text, rows)?)
         }
         found => Ok(Row { task: found?, origin: None }),

@@ -23,12 +23,12 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     let (endpoint, service_id, spec) = match client.get(&["services", name]).json::<Service>().await
     {
         Ok(service) => (&SERVICE_LOGS, service.id, service.spec.task_template),
-        Err(CliError::Daemon { code: ErrorCode::NotFound, message, .. }) => {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
             match client.get(&["tasks", name]).json::<Task>().await {
                 Ok(task) => (&TASK_LOGS, task.service_id, task.spec),
-                Err(error) if error.is_not_found() => {
+                Err(CliError::Daemon { code: ErrorCode::NotFound, message, .. }) => {
                     // Docker's words, with the names that the daemon suggests.
-                    let hint = message.strip_prefix(&format!("service {name} not found"));
+                    let hint = message.strip_prefix(&format!("task {name} not found"));
                     let hint = hint.unwrap_or_default();
                     return Err(CliError::Refused(format!(
                         "no such task or service: {name}{hint}"

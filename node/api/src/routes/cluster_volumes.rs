@@ -200,10 +200,10 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
         Ok(_) | Err(_) => {}
     }
     let (name, place) = text.split_once('@').map_or((text, None), |(name, at)| (name, Some(at)));
-    let mut named = cluster::volumes(api).await?;
-    named.retain(|it| it.name == name);
+    let (mut named, others): (Vec<_>, Vec<_>) =
+        cluster::volumes(api).await?.into_iter().partition(|it| it.name == name);
     if named.is_empty() {
-        return Err(unknown(api, name).await);
+        return Err(unknown(api, name, &others).await);
     }
     let nodes = cluster::nodes(api).await?;
     let holder = |volume: &Volume| {
@@ -222,7 +222,13 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
     }
 }
 
-async fn unknown(api: &Api, name: &str) -> ApiError {
+/// `visible` are the volumes that the caller sees. One of them may be called `name` in the file of its stack.
+async fn unknown(api: &Api, name: &str, visible: &[Volume]) -> ApiError {
+    let is_meant = |volume: &&Volume| {
+        volume.stack().is_some_and(|stack| volume.name == format!("{stack}_{name}"))
+    };
+    // A stack's name is shorter than those of its previews.
+    let meant = visible.iter().filter(is_meant).min_by_key(|volume| volume.name.len());
     let is_local = match api.engine() {
         Ok(engine) => engine.volume_inspect(name).await.is_ok(),
         Err(_) => false,
@@ -232,6 +238,8 @@ async fn unknown(api: &Api, name: &str) -> ApiError {
             "volume `{name}` is only a local volume of this node: make it the cluster's with \
              `shoal volume adopt {name} --node THIS-NODE`"
         )
+    } else if let Some(meant) = meant {
+        format!("the cluster has no volume `{name}`; did you mean `{}`?", meant.name)
     } else {
         format!(
             "the cluster has no volume `{name}`: it knows a volume once a task has used it; see \
