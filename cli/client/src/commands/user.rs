@@ -17,6 +17,7 @@ use shoal_wire::v1::identity::{
     REMOVE_USER, REVOKE, RemoveUserQuery, Revocation, Role, TOKENS, USER, USERS, WHOAMI,
 };
 use shoal_wire::v1::provider::{ADD_PROVIDER_USER, NewProviderUser, ProviderType};
+use shoal_wire::v1::stack::{DeploymentState, STACKS};
 use std::collections::BTreeMap;
 
 pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()> {
@@ -51,10 +52,14 @@ pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()
         UserCommand::Rm { names, login } => {
             let query = RemoveUserQuery { login };
             for_each(&names, async |name| {
-                let was_admin = is_admin(client, name).await;
+                let (was_admin, deploying) =
+                    tokio::join!(is_admin(client, name), stacks_being_deployed(client, name));
                 client.v1(&REMOVE_USER, &[name]).query(&query).send().await?;
                 if was_admin {
                     warn_of_what_stays(name);
+                }
+                if query.login.is_none() {
+                    warn_of_deployments(name, was_admin, &deploying);
                 }
                 print(&format!("{}\n", query.login.as_deref().unwrap_or(name)))
             })
@@ -85,11 +90,13 @@ pub(super) async fn token(client: &Client, command: TokenCommand) -> Result<()> 
         }
         TokenCommand::Rm { names } => {
             for_each(&names, async |name| {
-                let was_admin = is_admin(client, name).await;
+                let (was_admin, deploying) =
+                    tokio::join!(is_admin(client, name), stacks_being_deployed(client, name));
                 client.v1(&REMOVE_TOKEN, &[name]).send().await?;
                 if was_admin {
                     warn_of_what_stays(name);
                 }
+                warn_of_deployments(name, was_admin, &deploying);
                 print(&format!("{name}\n"))
             })
             .await
@@ -111,6 +118,36 @@ fn warn_of_what_stays(admin: &str) {
         "WARNING: what `{admin}` has made as an admin stays: users, tokens, grants, providers, and \
          logins from invitations that were used. `shoal audit --user {admin}` shows what it did."
     );
+}
+
+/// The stacks whose deployment by `author` has not ended. A failure is left to the request that follows.
+async fn stacks_being_deployed(client: &Client, author: &str) -> Vec<String> {
+    let stacks = client.v1(&STACKS, &[]).send().await.unwrap_or_default();
+    let unfinished = stacks.into_iter().filter(|stack| {
+        stack.current.author.as_deref() == Some(author)
+            && matches!(
+                stack.current.state,
+                DeploymentState::Preparing | DeploymentState::Releasing
+            )
+    });
+    unfinished.map(|stack| stack.name).collect()
+}
+
+/// The leader checks a deployer's rights again before it releases a service, but not an admin's.
+fn warn_of_deployments(author: &str, was_admin: bool, stacks: &[String]) {
+    for stack in stacks {
+        let outlook = if was_admin {
+            format!("It goes on, unless you stop it with `shoal stack abort {stack}`.")
+        } else {
+            format!(
+                "Services that still wait in it will not get the new version. \
+                 `shoal stack wait {stack}` shows how it ends."
+            )
+        };
+        eprintln!(
+            "WARNING: a deployment of stack `{stack}` by `{author}` has not ended. {outlook}"
+        );
+    }
 }
 
 pub(super) async fn whoami(client: &Client, format: &FormatArgs) -> Result<()> {
