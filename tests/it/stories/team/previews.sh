@@ -57,7 +57,9 @@ refused 'only volumes that it makes itself' update --mount-add source=shop_data,
 is_gone pr-2
 
 is 'pr-1_data shop_data' on_disk
-has 'Removing preview' shoal stack rm pr-1
+shoal stack rm pr-1 >told 2>&1
+has 'Removing preview' cat told
+lacks stays cat told
 is_gone pr-1
 is shop_data on_disk
 
@@ -85,7 +87,10 @@ refused 'was there before the preview' deploy --expires 1h pr-3
 on worker1 docker volume create pr-6_data
 deploy --expires 1h pr-6
 shoal volume reset pr-6_data
-shoal stack rm pr-6
+shoal stack rm pr-6 >told 2>&1
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+has 'volume `pr-6_data` stays on node `worker1`' cat told
+has pr-6_data.aside-1 cat told
 is 2 volume pr-6_data '{{.Epoch}}'
 
 # A backup has `staging` as a preview of an hour. Since then, a real stack has taken the name.

@@ -3,14 +3,16 @@
 use super::objects::{Object, check_name, of_stack, warn};
 use super::watch;
 use crate::client::Client;
+use crate::commands::explain::harmless;
 use crate::commands::print;
 use crate::error::{CliError, Result};
+use crate::render::volumes::set_aside;
 use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::FORGET;
-use shoal_wire::v1::volume::LIST;
+use shoal_wire::v1::volume::{LIST, Volume};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -24,10 +26,17 @@ const ALIVE: RangeInclusive<TaskState> = TaskState::Assigned..=TaskState::Runnin
 pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
     check_name(stack)?;
     // First, or a deployment in progress would create what is being removed.
-    client.v1(&FORGET, &[stack]).raw().send().await?;
+    // A preview's volumes are listed meanwhile, because their records go with it.
+    let (forgotten, before) =
+        tokio::join!(client.v1(&FORGET, &[stack]).raw().send(), volumes_of(client, stack));
+    forgotten?;
     if is_being_removed(client, stack).await? {
-        print(&format!("Removing preview {stack} and its volumes\n"))?;
-        return if detach { Ok(()) } else { preview_gone(client, stack).await };
+        print(&format!("Removing preview {stack} and the volumes that only it has used\n"))?;
+        if detach {
+            return Ok(());
+        }
+        preview_gone(client, stack).await?;
+        return name_remaining_data(client, stack, &before.unwrap_or_default()).await;
     }
     let mut errors = Vec::new();
     let mut is_empty = true;
@@ -72,6 +81,30 @@ async fn preview_gone(client: &Client, stack: &str) -> Result<()> {
         Ok(if is_being_removed(client, stack).await? { Look::Pending } else { Look::Done(()) })
     })
     .await
+}
+
+async fn volumes_of(client: &Client, stack: &str) -> Result<Vec<Volume>> {
+    let mut volumes = client.v1(&LIST, &[]).send().await?;
+    volumes.retain(|volume| volume.stack.as_deref() == Some(stack));
+    Ok(volumes)
+}
+
+/// Says which data of a removed preview is still there. `before` are the volumes that it had.
+async fn name_remaining_data(client: &Client, stack: &str, before: &[Volume]) -> Result<()> {
+    for volume in before {
+        let kept = volume.former.iter().filter(|former| former.kept);
+        kept.for_each(|former| warn(harmless(&set_aside(volume, former))));
+    }
+    for volume in retry(client, || volumes_of(client, stack)).await? {
+        let name = &volume.name;
+        warn(harmless(&format!(
+            "volume `{name}` stays on node `{}`, because something else uses it, or it has data \
+             that the preview did not make. To delete it, use `shoal volume rm --cluster {name}`, \
+             and then `shoal volume rm {name}` on that node",
+            volume.node
+        )));
+    }
+    Ok(())
 }
 
 async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> {
