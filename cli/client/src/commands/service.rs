@@ -129,7 +129,9 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     if args.flags.detach == Some(true) {
         return Ok(());
     }
-    converge::wait(client, &id, Goal::NewSpec, args.flags.quiet).await
+    // The daemon makes up a name if the user has given none.
+    let service = args.name.as_deref().unwrap_or(&id);
+    converge::wait(client, service, Goal::NewSpec, args.flags.quiet).await
 }
 
 pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {

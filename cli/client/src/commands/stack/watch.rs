@@ -223,8 +223,8 @@ impl Watcher<'_> {
         let is_changed = !self.unchanged.contains(name);
         if is_changed && !self.seen.contains_key(name) {
             self.board.clear();
-            let update = service.existed.then(|| format!("Updating service {name} (id: {id})\n"));
-            print(&update.unwrap_or_else(|| format!("Creating service {name}\n")))?;
+            let verb = if service.existed { "Updating" } else { "Creating" };
+            print(&format!("{verb} service {name}\n"))?;
         }
         let first = || (Stage::Released, Reasons::patient());
         let (stage, reasons) = self.seen.entry(name.clone()).or_insert_with(first);
