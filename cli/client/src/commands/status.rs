@@ -9,7 +9,8 @@ use crate::render::human;
 use crate::render::template::Format;
 use shoal_model::Timestamp;
 use shoal_model::quote::with_quote;
-use shoal_wire::v1::status::{Condition, Count, STATUS, Scope, Severity, Status};
+use shoal_wire::v1::status::{Condition, Count, STATUS, Scope, Severity, Status, SubjectKind};
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 const EXIT_WARNING: u8 = 1;
@@ -19,6 +20,8 @@ const EXIT_UNKNOWN: u8 = 3;
 
 /// The conditions that fit on a screen.
 const SHOWN_MAX: usize = 10;
+/// The services with trouble that the summary names.
+const NAMES_MAX: usize = 3;
 
 pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Result<()> {
     let format = format.format.as_deref().map(Format::parse).transpose()?;
@@ -40,38 +43,16 @@ pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Re
 }
 
 fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
-    let of = |Count { ready, total }: &Count| format!("{ready} of {total}");
-    let node = &status.node;
-    let containers = of(&status.containers);
-    let mut text = match (status.scope, &status.leader) {
-        (Scope::Engine, _) => {
-            format!("Machine:     {node}, in no cluster\nContainers:  {containers} running\n")
-        }
-        (Scope::Worker, _) => format!(
-            "Machine:     {node}, which runs no manager; ask a manager about the cluster\n\
-             Containers:  {containers} running\n"
-        ),
-        (Scope::Cluster, leader) => format!(
-            "Leader:    {}\nNodes:     {} up, with {} managers\nServices:  {} complete, with {} replicas\n",
-            leader.as_deref().unwrap_or("none; the rest is what this manager knew last"),
-            of(&status.nodes),
-            of(&status.managers),
-            of(&status.services),
-            of(&status.replicas),
-        ),
-    };
-    text.push('\n');
-    for Condition { severity, reason, quote, command, since, .. } in
-        status.conditions.iter().take(shown_max)
-    {
-        let age = human::since(human::parse(since).unwrap_or(now), now).to_lowercase();
-        let severity = severity.as_str().to_uppercase();
-        let reason = with_quote(reason, quote);
-        text += &format!("{severity:<10}{reason}\n{:<10}for {age}; try `{command}`\n", "");
-    }
+    let mut text = summary(status) + "\n";
+    let entries = status.conditions.iter().take(shown_max).map(|it| entry(it, now));
+    text += &Vec::from_iter(entries).join("\n");
+    let is_short = |count: &Count| count.ready < count.total;
     match status.conditions.len() {
         0 if status.stale => {}
-        0 if status.replicas.ready < status.replicas.total => {
+        0 if is_short(&status.nodes) => {
+            text += "No trouble is confirmed, but not all nodes answer: see `shoal node ls`.\n";
+        }
+        0 if is_short(&status.replicas) => {
             text += "No trouble is confirmed, but not all replicas serve: see `shoal svc ls`.\n";
         }
         0 => text += "Nothing is wrong.\n",
@@ -83,9 +64,75 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
     harmless(&text)
 }
 
+/// The lines above the conditions. They begin with the problems, so that they never look well above one.
+fn summary(status: &Status) -> String {
+    let node = &status.node;
+    let containers = ("Containers", format!("{} running", of(&status.containers)));
+    let mut rows = Vec::from_iter(problems(&status.conditions).map(|text| ("Problems", text)));
+    rows.extend(match status.scope {
+        Scope::Engine => vec![("Machine", format!("{node}, in no cluster")), containers],
+        Scope::Worker => {
+            let machine = format!("{node}, which runs no manager; ask a manager about the cluster");
+            vec![("Machine", machine), containers]
+        }
+        Scope::Cluster => {
+            let leader = status.leader.as_deref();
+            let leader = leader.unwrap_or("none; the rest is what this manager knew last");
+            let nodes = format!("{} up, with {} managers", of(&status.nodes), of(&status.managers));
+            vec![("Leader", leader.to_owned()), ("Nodes", nodes), ("Services", services(status))]
+        }
+    });
+    let width = rows.iter().map(|(label, _)| label.len()).max().unwrap_or_default() + 3;
+    rows.iter().map(|(label, text)| format!("{:<width$}{text}\n", format!("{label}:"))).collect()
+}
+
+fn of(Count { ready, total }: &Count) -> String {
+    format!("{ready} of {total}")
+}
+
+/// Such as `1 critical, 2 warnings`. Notices are no problems.
+fn problems(conditions: &[Condition]) -> Option<String> {
+    let count = |severity| conditions.iter().filter(|it| it.severity == severity).count();
+    let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
+    let noun = if warnings == 1 { "warning" } else { "warnings" };
+    let parts = [(critical, "critical"), (warnings, noun)].into_iter().filter(|part| part.0 > 0);
+    let parts = Vec::from_iter(parts.map(|(count, word)| format!("{count} {word}")));
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+/// A service can have all its replicas and still fail its visitors, so `complete` is said only if nothing speaks against it.
+fn services(status: &Status) -> String {
+    let replicas = of(&status.replicas);
+    let grave = || status.conditions.iter().filter(|it| it.severity > Severity::Notice);
+    let troubled = grave().filter(|it| it.subject.kind == SubjectKind::Service);
+    let names = BTreeSet::from_iter(troubled.map(|it| format!("`{}`", it.subject.name)));
+    if !names.is_empty() {
+        let more = names.len().saturating_sub(NAMES_MAX);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let shown = Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ");
+        format!("trouble with {shown}{more}; {replicas} replicas are running")
+    } else if grave().any(|it| it.severity == Severity::Critical) {
+        format!("may be affected by the problem below; {replicas} replicas are running")
+    } else {
+        format!("{} complete, with {replicas} replicas", of(&status.services))
+    }
+}
+
+/// What has happened, what that means, and the next step. A daemon of 0.1.0 sends no meaning.
+fn entry(condition: &Condition, now: Timestamp) -> String {
+    let Condition { severity, reason, quote, meaning, command, since, .. } = condition;
+    let severity = severity.as_str().to_uppercase();
+    let age = human::since(human::parse(since).unwrap_or(now), now).to_lowercase();
+    let step = format!("Began {age} ago. Next step: {command}");
+    let details = [meaning, &step].into_iter().filter(|line| !line.is_empty());
+    let details: String = details.map(|line| format!("{:<10}{line}\n", "")).collect();
+    format!("{severity:<10}{}\n{details}", with_quote(reason, quote))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_wire::v1::status::Subject;
 
     #[test]
     fn missing_replicas_are_not_called_well_before_they_are_a_condition() {
@@ -98,11 +145,33 @@ mod tests {
     }
 
     #[test]
+    fn the_summary_never_looks_well_above_something_critical() {
+        for (kind, expected) in [
+            (SubjectKind::Service, "Services:  trouble with `web`; 5 of 5 replicas are running"),
+            (SubjectKind::Cluster, "Services:  may be affected by the problem below"),
+        ] {
+            let subject = Subject { kind, name: "web".to_owned(), ..Subject::default() };
+            let severity = Severity::Critical;
+            let status = Status {
+                scope: Scope::Cluster,
+                conditions: vec![Condition { severity, subject, ..Condition::default() }],
+                services: Count { ready: 5, total: 5 },
+                replicas: Count { ready: 5, total: 5 },
+                ..Status::default()
+            };
+            let text = summary(&status);
+            assert!(text.starts_with("Problems:  1 critical\n"), "{text}");
+            assert!(text.contains(expected) && !text.contains("complete"), "{text}");
+        }
+    }
+
+    #[test]
     fn the_screen_is_bounded_and_takes_no_escape_codes() {
         let condition = Condition {
             severity: Severity::Warning,
             since: Timestamp(0).rfc3339(),
             reason: "node `a\x1b[2J` is down".to_owned(),
+            meaning: "Its tasks move.".to_owned(),
             command: "shoal node ps a".to_owned(),
             ..Condition::default()
         };
@@ -116,10 +185,12 @@ mod tests {
         };
         assert_eq!(
             screen(&status, 1, Timestamp::from_seconds(180)),
-            "Leader:    m\n\
+            "Problems:  3 warnings\n\
+             Leader:    m\n\
              Nodes:     1 of 2 up, with 1 of 1 managers\n\
              Services:  0 of 0 complete, with 0 of 0 replicas\n\n\
-             WARNING   node `a [2J` is down\n          for 3 minutes; try `shoal node ps a`\n\n\
+             WARNING   node `a [2J` is down\n          Its tasks move.\n          \
+             Began 3 minutes ago. Next step: shoal node ps a\n\n\
              `shoal status --all` shows 2 more.\n"
         );
     }

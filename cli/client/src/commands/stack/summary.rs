@@ -78,7 +78,7 @@ fn outages(conditions: &[Condition], unchanged: &[String]) -> Vec<String> {
             && unchanged.contains(&condition.subject.name)
     });
     let lines = own.map(|Condition { reason, quote, command, .. }| {
-        harmless(&format!("{}; try `{command}`", with_quote(reason, quote)))
+        harmless(&format!("{}. Next step: {command}", with_quote(reason, quote)))
     });
     lines.collect()
 }
@@ -161,6 +161,9 @@ mod tests {
             condition("second_writer", "shop_db"),
             condition("crash_loop", "shop_web"),
         ];
-        assert_eq!(outages(&conditions, &["shop_db".to_owned()]), ["shop_db is down; try `help`"]);
+        assert_eq!(
+            outages(&conditions, &["shop_db".to_owned()]),
+            ["shop_db is down. Next step: help"]
+        );
     }
 }
