@@ -3,6 +3,7 @@
 //! Names, reasons, quotes, releases and commands are hostile. They reach no header, and a chat gets them only inside one block of code
 //! that they can't close.
 
+use crate::conditions::meaning;
 use http::header::{CONTENT_TYPE, HeaderName};
 use serde::Serialize;
 use shoal_model::Timestamp;
@@ -65,6 +66,11 @@ const fn ended_at(alert: &Alert) -> Option<Timestamp> {
     if let Transition::Ended { at } = alert.transition { Some(at) } else { None }
 }
 
+/// Empty for an end, whose reason says what is well again.
+const fn lasting_meaning(alert: &Alert) -> &'static str {
+    if ended_at(alert).is_some() { "" } else { meaning(&alert.condition) }
+}
+
 /// The severity of the gravest condition that lasts.
 fn gravest(alerts: &[Alert]) -> Option<Severity> {
     alerts
@@ -114,7 +120,12 @@ fn text(alerts: &[Alert], escape: fn(&str) -> String) -> String {
                 let release = alert.condition.release.as_deref();
                 let release = release.map(|text| format!("    latest release: {}\n", line(text)));
                 let release = release.unwrap_or_default();
-                format!("{word} since {since}: {}\n{release}    {}\n", line(reason), line(command))
+                format!(
+                    "{word} since {since}: {}\n    {}\n{release}    Next step: {}\n",
+                    line(reason),
+                    line(meaning(&alert.condition)),
+                    line(command)
+                )
             }
         };
         if shown > 0 && text.len() + entry.len() > TEXT_BYTES_MAX {
@@ -195,6 +206,7 @@ struct WebhookAlert<'a> {
     until: Option<String>,
     reason: &'a str,
     quote: Quote,
+    meaning: &'static str,
     command: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<&'a str>,
@@ -229,6 +241,7 @@ fn item(alert: &Alert) -> WebhookAlert<'_> {
         until: ended_at(alert).map(Timestamp::rfc3339),
         reason: condition.reason(),
         quote: condition.quote(),
+        meaning: lasting_meaning(alert),
         command: &condition.command,
         release: condition.release.as_deref(),
     }
@@ -259,6 +272,7 @@ struct Labels<'a> {
 #[derive(Default, Serialize)]
 struct Annotations<'a> {
     summary: &'a str,
+    description: &'static str,
     /// Alertmanager drops it if it is empty.
     quote: Quote,
     command: &'a str,
@@ -271,33 +285,37 @@ fn alertmanager<'a>(
     alerts: &'a [Alert],
     now: Timestamp,
 ) -> Vec<PostableAlert<'a>> {
-    let postable = |it: &'a Condition, severity: Severity, end: Timestamp| PostableAlert {
-        labels: Labels {
-            alertname: it.kind.as_str(),
-            cluster,
-            severity: severity.as_str(),
-            subject: it.subject.kind(),
-            id: it.subject.to_string(),
-            name: &it.name,
-            stack: it.stack.as_deref().unwrap_or_default(),
-        },
-        annotations: Annotations {
-            summary: it.reason(),
-            quote: it.quote(),
-            command: &it.command,
-            release: it.release.as_deref(),
-        },
-        // It refuses an alert that ends before it starts, which another leader's clock could cause.
-        starts_at: it.since.min(end).rfc3339(),
-        ends_at: end.rfc3339(),
+    let postable = |alert: &'a Alert, severity: Severity, end: Timestamp| {
+        let it = &alert.condition;
+        PostableAlert {
+            labels: Labels {
+                alertname: it.kind.as_str(),
+                cluster,
+                severity: severity.as_str(),
+                subject: it.subject.kind(),
+                id: it.subject.to_string(),
+                name: &it.name,
+                stack: it.stack.as_deref().unwrap_or_default(),
+            },
+            annotations: Annotations {
+                summary: it.reason(),
+                description: lasting_meaning(alert),
+                quote: it.quote(),
+                command: &it.command,
+                release: it.release.as_deref(),
+            },
+            // It refuses an alert that ends before it starts, which another leader's clock could cause.
+            starts_at: it.since.min(end).rfc3339(),
+            ends_at: end.rfc3339(),
+        }
     };
     let mut all = Vec::new();
     for alert in alerts {
         if let Transition::Worsened { from } = alert.transition {
-            all.push(postable(&alert.condition, from, now));
+            all.push(postable(alert, from, now));
         }
         let end = ended_at(alert).unwrap_or(now.plus(ALERTMANAGER_LIFE));
-        all.push(postable(&alert.condition, alert.condition.severity, end));
+        all.push(postable(alert, alert.condition.severity, end));
     }
     if alerts.is_empty() {
         let severity = Severity::Warning.as_str();

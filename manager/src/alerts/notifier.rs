@@ -124,7 +124,7 @@ impl Notifier {
         self.sightings.observe(&conditions, self.started.0.plus(self.started.1.elapsed()));
         let silences = state.silences().map(|silence| &**silence).collect();
         let now = self.context.clock.now();
-        let inputs = Inputs { conditions, silences, sightings: &self.sightings, now };
+        let inputs = Inputs { state, conditions, silences, sightings: &self.sightings, now };
         let mut changed = Vec::new();
         let mut unchanged = Vec::new();
         let mut waits = Vec::new();

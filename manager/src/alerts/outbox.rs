@@ -2,7 +2,9 @@
 
 use super::send::SendError;
 use super::sightings::{Key, Sightings, key};
+use crate::conditions::ended;
 use crate::rules::IdSource;
+use crate::store::State;
 use shoal_model::Timestamp;
 use shoal_model::alert::{Alert, Message, Outbox, ReceiverSpec, Silence, Transition, Trouble};
 use shoal_model::condition::{Condition, Severity};
@@ -24,6 +26,8 @@ const REJECTED_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The inputs that are the same for all receivers in one pass.
 pub(super) struct Inputs<'a> {
+    /// It shows what is well again when a condition has ended.
+    pub(super) state: &'a State,
     pub(super) conditions: BTreeMap<Key, &'a Condition>,
     pub(super) silences: Vec<&'a Silence>,
     pub(super) sightings: &'a Sightings,
@@ -58,7 +62,7 @@ pub(super) fn compose(
         (is_end, Reverse(change.condition.severity), change.condition.kind, &change.condition.name)
     });
     let mut alerts: Vec<_> = (changes.iter().take(QUEUED_ALERTS_MAX - queued))
-        .map(|change| Alert { condition: change.condition.clone(), transition: change.transition })
+        .map(|change| change.alert(inputs.state))
         .collect();
     // Whoever reads a chat has no right in the cluster. Without its quote, a condition holds no password.
     for alert in alerts.iter_mut().filter(|_| !spec.gets_quotes) {
@@ -113,6 +117,16 @@ struct Change<'a> {
     transition: Transition,
     due_in: Duration,
     is_silenced: bool,
+}
+
+impl Change<'_> {
+    fn alert(&self, state: &State) -> Alert {
+        let condition = match self.transition {
+            Transition::Began | Transition::Worsened { .. } => self.condition.clone(),
+            Transition::Ended { .. } => ended(state, self.condition),
+        };
+        Alert { condition, transition: self.transition }
+    }
 }
 
 fn changes<'a>(outbox: &'a Outbox, spec: &ReceiverSpec, inputs: &Inputs<'a>) -> Vec<Change<'a>> {

@@ -174,10 +174,27 @@ fn only_a_receiver_that_has_asked_for_quotes_gets_them() {
             {
                 let sent =
                     String::from_utf8(content(form, "shop", message, Timestamp(0)).body).unwrap();
-                assert_eq!(sent.contains("hunter2"), gets_quotes, "{sent}");
+                let has_quote = gets_quotes && message.alerts[0].transition == Transition::Began;
+                assert_eq!(sent.contains("hunter2"), has_quote, "{sent}");
             }
         }
     }
+}
+
+#[test]
+fn a_beginning_has_its_meaning_and_next_step_and_an_end_gives_no_order() {
+    let mut run = Run { is_down: true, ..Run::default() };
+    run.play("0:A 100:");
+    let text = |number: usize| {
+        let sent = content(Form::Ntfy, "shop", &run.outbox.queue[number], Timestamp(0));
+        String::from_utf8(sent.body).unwrap()
+    };
+    let (began, ended) = (text(0), text(1));
+    assert!(began.contains(": why\n    No replica stays up, so visitors"), "{began}");
+    assert!(began.ends_with("\n    Next step: how\n"), "{began}");
+    assert_eq!(ended, "RESOLVED after about a minute: service `A` was removed\n");
+    let end = &body(Form::Webhook, &run.outbox.queue[1].alerts)["data"]["alerts"][0];
+    assert_eq!([&end["meaning"], &end["command"]], ["", ""]);
 }
 
 #[test]
@@ -282,7 +299,8 @@ impl Run {
         let conditions = conditions.iter().map(|condition| (key(condition), condition)).collect();
         self.sightings.observe(&conditions, now);
         let silences = self.silences.iter().collect();
-        let inputs = Inputs { conditions, silences, sightings: &self.sightings, now };
+        let state = &State::default();
+        let inputs = Inputs { state, conditions, silences, sightings: &self.sightings, now };
         compose(&mut self.outbox, &self.spec, &inputs, &self.ids)
     }
 }

@@ -1,7 +1,7 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
 use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed};
-use crate::rules::preview;
+use crate::rules::{arguments, preview};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
 use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
@@ -24,6 +24,8 @@ pub(super) struct Protected<'a> {
     pub(super) what: &'a str,
     /// The command that backs it up.
     pub(super) command: &'a str,
+    /// Whether the node that would make the backup is down.
+    pub(super) is_node_down: bool,
 }
 
 pub(super) fn of_cluster(
@@ -32,7 +34,8 @@ pub(super) fn of_cluster(
     cluster: &Cluster,
 ) -> Vec<Option<Finding>> {
     let Some(policy) = &cluster.backup_policy else { return Vec::new() };
-    let state = Protected { about, what: "the cluster's state", command: "shoal swarm backup" };
+    let what = "the cluster's state";
+    let state = Protected { about, what, command: "shoal swarm backup", is_node_down: false };
     let checks = &cluster.backups.checks;
     vec![
         state.late(&cluster.backups, policy.schedule.as_ref(), inputs.now),
@@ -90,12 +93,12 @@ pub(super) fn not_backed_up(
         state.nodes().filter_map(|node| state.volume_by_name(node.id, &volume.name));
     namesakes.find(|other| writer(other).is_some()).filter(|first| first.id == volume.id)?;
     let reason = format!(
-        "service `{service}` writes volume `{}` on `{}`, and nothing backs that up; use `x-backup` in its stack, or \
-         `shoal volume backup --to`",
+        "service `{service}` writes volume `{}` on `{}`, and nothing backs that up",
         volume.name,
         state.node_name(volume.node_id)
     );
-    let finding = about.warning(Kind::NotBackedUp, &reason, "shoal volume ls --cluster");
+    let command = format!("shoal volume backup {} --to URL", arguments::volume(state, volume));
+    let finding = about.warning(Kind::NotBackedUp, &reason, &command);
     Some(finding.graded(Severity::Notice, true).after(GRACE))
 }
 
@@ -118,9 +121,13 @@ impl Protected<'_> {
         }
         if let Some(due) = due.filter(|due| now.since(*due) > BACKUP_DELAY_MAX) {
             let due = due.format("%F %R UTC");
-            let busy = if backups.wanted.is_some() { ", as the one before still runs" } else { "" };
+            let why = match (self.is_node_down, backups.wanted) {
+                (true, _) => ", because its node is down",
+                (false, Some(_)) => ", because the one before still runs",
+                (false, None) => "",
+            };
             return Some(warning(format!(
-                "the backup of {what} that was due at {due} has not begun{busy}"
+                "the backup of {what} that was due at {due} has not begun{why}"
             )));
         }
         let cancelled =
@@ -130,10 +137,7 @@ impl Protected<'_> {
 
     fn damaged(&self, checks: &Checks) -> Option<Finding> {
         let damage = checks.damage()?;
-        let reason = format!(
-            "the repository of {} is damaged, so its backups may not come back; {REPAIR_ADVICE}",
-            self.what
-        );
+        let reason = format!("the repository of {} is damaged; {REPAIR_ADVICE}", self.what);
         Some(self.with_check(Kind::RepositoryDamaged, &reason).quoting(damage))
     }
 
@@ -210,7 +214,7 @@ impl Protected<'_> {
         } else {
             why = volume.status.backups.last_success.as_ref()?.made.split.as_ref()?;
             format!(
-                "the last backup of {what} is not of one instant with {all}; repeat it, or {APART}"
+                "the last backup of {what} was not made at one instant with {all}; repeat it, or {APART}"
             )
         };
         Some(self.about.warning(Kind::BackupSplit, &reason, self.command).quoting(why).after(GRACE))

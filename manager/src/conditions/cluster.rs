@@ -2,6 +2,7 @@
 
 use super::backups;
 use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
+use crate::rules::arguments;
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus};
@@ -79,9 +80,9 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let is_planned =
         |id: &NodeId| inputs.state.node(*id).is_some_and(|node| is_restarting(inputs, node));
     let reason = format!(
-        "{} of {all} managers answer, so one more failure loses the quorum; missing is {}",
-        all - missing.len(),
-        listed(missing.iter().map(|id| format!("`{}`", inputs.state.node_name(*id))))
+        "there is no answer from {}, so only {} of {all} managers are left, and one more failure loses the quorum",
+        listed(missing.iter().map(|id| format!("`{}`", inputs.state.node_name(*id)))),
+        all - missing.len()
     );
     let finding = about.warning(Kind::QuorumFragile, &reason, "shoal node ls");
     Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_GRACE))
@@ -117,7 +118,7 @@ pub(super) fn is_restarting(inputs: &Inputs<'_>, node: &Node) -> bool {
 pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> {
     let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
     let name = &about.name;
-    let argument = about.argument();
+    let argument = arguments::node(inputs.state, node);
     let down = |how: &str, command: &str| {
         let command = format!("shoal node {command} {argument}");
         about.warning(Kind::NodeDown, &format!("node `{name}` {how}"), &command)
@@ -145,12 +146,8 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     let is_short_of_memory =
         node.description.as_ref().is_some_and(|description| description.is_short_of_memory);
     vec![
-        node.is_down().then(|| {
-            down(
-                "is down; start it, use `shoal machine replace`, or drain it if it is to stay off",
-                "ps",
-            )
-        }),
+        // The tasks that are still wanted there are those that could not move.
+        node.is_down().then(|| down("is down", "ps --filter desired-state=running")),
         node.disk_shortage().map(|shortage| {
             let reason = format!("node `{name}` is {shortage}, and takes no new tasks");
             about.warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))

@@ -1,6 +1,7 @@
 //! What the rules are given, and what they return.
 
 use crate::consensus::Member;
+use crate::rules::arguments::is_plain;
 use crate::rules::ingress_ports::Standings;
 use crate::rules::judge::Alarms;
 use crate::store::State;
@@ -98,16 +99,9 @@ impl About {
         }
     }
 
-    /// The subject as an argument of a command. People paste these into a shell, and a node chooses its own name.
+    /// The subject as an argument of a command, if no other object of its kind can have its name.
     pub(super) fn argument(&self) -> String {
-        // To a command, `self` is the node that takes it.
-        let is_plain = self.name != "self"
-            && self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
-            && self
-                .name
-                .chars()
-                .all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
-        if is_plain { self.name.clone() } else { self.subject.to_string() }
+        if is_plain(&self.name) { self.name.clone() } else { self.subject.to_string() }
     }
 }
 

@@ -19,7 +19,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "This is probably intended. The node runs no tasks, and any volumes on it are out of reach."
         }
         (Kind::NodeDown, ..) => {
-            "Its tasks move to other nodes where they fit. Tasks whose volumes are on it wait until you start the machine or replace it, unless those volumes fail over."
+            "Its tasks move to other nodes where they fit. Tasks whose volumes are on it wait until you start the machine or replace it with `shoal machine replace`, unless those volumes fail over."
         }
         (Kind::DiskLow, ..) => {
             "What runs there keeps running. If the disk fills up, databases on it can no longer write."
@@ -116,7 +116,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "Visitors wait during each pause, and the pause grows with the data."
         }
         (Kind::NotBackedUp, ..) => {
-            "No backup could bring this data back if it were deleted, or lost with its node."
+            "No backup could bring this data back if it were deleted, or lost with its node. In a stack's file, `x-backup` sets backups up."
         }
         (Kind::ClusterRehearsalFailed, ..) => {
             "Visitors are not affected, but nothing proves that the cluster can be restored if all managers are lost."

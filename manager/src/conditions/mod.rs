@@ -3,6 +3,9 @@
 //! docs/reference/conditions.md has the rules. `loops::conditions` keeps the store in line with them, and `lost_quorum`
 //! adds the one condition that no leader can write. Nothing is ever decided by a condition.
 //!
+//! A reason says what has happened, `meaning` what that means for visitors and data, and the command is the next step.
+//! `recovery` says what is well again once a condition has ended.
+//!
 //! A reason holds no age and no counter that keeps growing, because each new text is a write. Everybody gets it, so what a
 //! task, a node or another program has said never goes into it, but into `Finding::quoting`.
 
@@ -18,6 +21,7 @@ mod meaning;
 mod outages;
 mod ports;
 mod records;
+mod recovery;
 mod rehearsals;
 mod releases;
 mod replicas;
@@ -30,6 +34,7 @@ pub use cures::{Cure, cure};
 pub(crate) use inputs::{Finding, Inputs, Memory};
 pub use meaning::meaning;
 pub(crate) use ports::is_reported_closed;
+pub(crate) use recovery::ended;
 pub use replicas::{Replicas, replicas};
 
 use crate::store::State;

@@ -1,6 +1,7 @@
 //! The rule for the rehearsals of a volume's backups.
 
 use super::inputs::{Finding, Inputs};
+use crate::rules::arguments;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind, Subject};
 use std::time::Duration;
@@ -27,11 +28,7 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Option<Finding> {
         )
     };
     let about = inputs.about(Subject::Volume(volume.id), &volume.name, volume.stack());
-    // A name is unique only on its node.
-    let is_unique =
-        inputs.state.volumes().all(|other| other.name != volume.name || other.id == volume.id);
-    let argument = if is_unique { about.argument() } else { volume.id.to_string() };
-    let command = format!("shoal volume verify {argument}");
+    let command = format!("shoal volume verify {}", arguments::volume(inputs.state, volume));
     let why = rehearsals.last_failure.as_ref().map_or("", |failure| &failure.reason);
     Some(about.warning(ConditionKind::RehearsalFailed, &reason, &command).quoting(why))
 }

@@ -2,8 +2,9 @@
 
 use super::inputs::{Cause, GRACE};
 use crate::rules::orchestrator::missed_port;
+use crate::rules::volumes::stranded;
 use crate::store::{State, holds_node};
-use shoal_model::task::ExitRecord;
+use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Availability, NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
 use std::collections::BTreeMap;
@@ -28,9 +29,16 @@ pub(super) struct Place<'a> {
 }
 
 /// Counts the replicas of a service. `None` for a job, and for a service that is being removed.
+///
+/// A replica counts as ready only while its node is in contact. The rules of conditions are more patient, and wait until
+/// that node is declared down.
 pub fn replicas(state: &State, service: &Service) -> Option<Replicas> {
     let is_counted = service.spec.job.is_none() && !service.pending_delete;
-    is_counted.then(|| count(service, &places(state, service)))
+    is_counted.then(|| {
+        let places = places(state, service);
+        let ready = places.iter().filter(|place| place.is_known_to_serve()).count() as u64;
+        Replicas { ready, ..count(service, &places) }
+    })
 }
 
 pub(super) fn count(service: &Service, places: &[Place<'_>]) -> Replicas {
@@ -87,9 +95,19 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn serves(&self) -> bool {
-        self.wanted().any(|task| {
+        self.serving().next().is_some()
+    }
+
+    fn serving(&self) -> impl Iterator<Item = &'a Task> {
+        self.wanted().filter(|task| {
             task.status.state == TaskState::Running && task.status.ready && self.is_node_up(task)
         })
+    }
+
+    /// After a restore of the cluster, the state of a node is that of the backup until the node has reported.
+    fn is_known_to_serve(&self) -> bool {
+        let mut nodes = self.serving().filter_map(|task| self.state.ready_node(task.node_id?));
+        nodes.any(|node| !node.data.owes_report)
     }
 
     /// Its task has completed, and its restart policy leaves it at that.
@@ -118,9 +136,18 @@ impl<'a> Place<'a> {
         if let Some(cause) = self.drained_holder(newest) {
             return Some(cause);
         }
-        let refusals = newest.status.refusals.iter();
-        if let Some(refusal) = refusals.max_by_key(|refusal| refusal.nodes) {
-            return Some(refusal.into());
+        if let Some(words) = stranded::describe(self.state, newest) {
+            return Some(Cause::Own(words));
+        }
+        let refusals = &newest.status.refusals;
+        if let Some(main) = refusals.iter().max_by_key(|refusal| refusal.nodes) {
+            // The only node that would take the task may be down, and that is then the real cause.
+            let mut whole = main.clone();
+            let absent = refusals.iter().find(|refusal| refusal.filter == RefusalKind::Ready);
+            if let Some(absent) = absent.filter(|absent| absent.filter != main.filter) {
+                whole.reason = format!("{}; {}", main.reason, absent.reason);
+            }
+            return Some(Cause::from(&whole));
         }
         if let Some(node_id) = newest.node_id.filter(|_| !self.is_node_up(newest)) {
             return Some(Cause::Own(format!("node `{}` is down", self.state.node_name(node_id))));

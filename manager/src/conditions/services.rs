@@ -50,6 +50,10 @@ fn explain(about: &About) -> String {
     format!("shoal svc explain {}", about.argument())
 }
 
+fn logs(about: &About) -> String {
+    format!("shoal svc logs --tail 50 {}", about.argument())
+}
+
 fn missing_replicas(
     inputs: &Inputs<'_>,
     about: &About,
@@ -88,7 +92,12 @@ fn crash_loop(
     let reason = format!("service `{}` keeps crashing", about.name);
     let cause = crashes.last_cause(task);
     let cause = cause.map(if crashes.has_own_words(task) { Cause::Own } else { Cause::Quoted });
-    let command = format!("shoal svc logs --tail 50 {}", about.argument());
+    // A program that is killed for lack of memory logs nothing about it.
+    let command = if task.status.exits.last().is_some_and(|it| it.cause == ExitCause::OutOfMemory) {
+        explain(about)
+    } else {
+        logs(about)
+    };
     let is_out = service.spec.job.is_none()
         && places.iter().all(|place| place.wanted().any(|task| crashes.is_looping(task)));
     Some(about.caused(Kind::CrashLoop, &reason, cause, &command).graded(Severity::Critical, is_out))
@@ -140,7 +149,7 @@ fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Optio
     }
     let (volume, other) = writers::older_writer(inputs.state, service)?;
     let reason = format!(
-        "service `{}` is a second writer of volume `{volume}`, beside `{other}`; that destroys a database",
+        "service `{}` is a second writer of volume `{volume}`, beside `{other}`",
         about.name
     );
     let finding = about.warning(Kind::SecondWriter, &reason, "shoal volume ls --cluster");

@@ -2,6 +2,7 @@
 
 use super::backups::{self, Protected};
 use super::inputs::{About, Finding, GRACE, Inputs};
+use crate::rules::arguments;
 use crate::rules::volumes::stamps;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
@@ -22,20 +23,21 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;
     }
-    // A name is unique only on its node.
-    let mut namesakes =
-        inputs.state.nodes().filter_map(|node| inputs.state.volume_by_name(node.id, &volume.name));
-    let is_unique = namesakes.all(|namesake| namesake.id == volume.id);
-    let argument = if is_unique { about.argument() } else { volume.id.to_string() };
+    let argument = arguments::volume(inputs.state, volume);
     let what = format!("volume `{}` on `{}`", volume.name, inputs.state.node_name(volume.node_id));
     let command = format!("shoal volume backup {argument}");
-    let protected = Protected { about: &about, what: &what, command: &command };
+    let is_node_down = is_node_down(inputs, volume);
+    let protected = Protected { about: &about, what: &what, command: &command, is_node_down };
     findings.extend(backups::of_volume(inputs, &protected, volume, &argument));
     let command = format!("shoal volume inspect --cluster {argument}");
     findings.push(late_copies(inputs, &about, volume, (&what, &command)));
     findings.extend(super::failover::of(inputs, &about, volume, &argument));
     findings.push(low_room(inputs, &about, volume, &command));
     findings
+}
+
+fn is_node_down(inputs: &Inputs<'_>, volume: &Volume) -> bool {
+    inputs.state.node(volume.node_id).is_none_or(|node| node.is_down())
 }
 
 /// Names the first image that lacks room. The holder's comes before those of the standbys.
@@ -62,10 +64,13 @@ fn late_copies(
     let cause = status.problem.as_deref();
     let cause = cause.or_else(|| status.copies.iter().find_map(|copy| copy.problem.as_deref()));
     // The first transfer takes as long as the data needs.
-    let is_first = cause.is_none()
-        && volume.whole_copies().count() == recent
-        && inputs.state.node(volume.node_id).is_some_and(|node| !node.is_down());
-    let state = if is_first { "; the others are being made" } else { "" };
+    let is_down = is_node_down(inputs, volume);
+    let is_first = cause.is_none() && volume.whole_copies().count() == recent && !is_down;
+    let state = match (is_first, is_down) {
+        (true, _) => "; the others are being made",
+        (false, true) => ", because its node is down",
+        (false, false) => "",
+    };
     let reason = format!("{what} has {recent} of {} recent standby copies{state}", policy.count);
     let finding =
         about.warning(Kind::CopyLate, &reason, command).quoting(cause.unwrap_or_default());

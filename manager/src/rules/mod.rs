@@ -26,6 +26,7 @@
 //! * [`port`] checks the settings of the access port, and says how clients reach it.
 //! * `records` plans the DNS records of the routes' names.
 //! * [`ingress_ports`] tells a closed port of an ingress node from one that is only restricted.
+//! * `arguments` says how a suggested command names an object.
 //! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
 //! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
 
@@ -33,6 +34,7 @@ pub mod access;
 pub mod allocator;
 pub(crate) mod allowance;
 mod allowance_users;
+pub(crate) mod arguments;
 pub(crate) mod canary;
 pub(crate) mod crashes;
 pub(crate) mod defaults;

@@ -2,7 +2,7 @@
 
 use super::scripts::step;
 use super::world::World;
-use crate::conditions::Memory;
+use crate::conditions::{Memory, ended, replicas};
 use crate::consensus::Member;
 use crate::loops::conditions::ConditionLoop;
 use crate::rules::ingress_ports::Barrier;
@@ -15,11 +15,13 @@ use shoal_model::ingress::Outage;
 use shoal_model::route::RouteSpec;
 use shoal_model::task::{ExitCause, ExitRecord};
 use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs a script with the steps of [`step`] on the nodes `a`, `b` and `c`, and these: `! KIND:NAME:SEVERITY…` compares all
 /// conditions, and `says TEXT` the first one's texts and command. `quotes TEXT` wants the text in its quote alone.
+/// `ended KIND TEXT` wants the text in what an alert would say about the end of the last condition of that kind.
 /// `never` checks that none was ever stored. `skip SECONDS`
 /// jumps, `managers NODE…` names the voters (with `-` before one that is silent), `suspects NODE PEER…`, `oom SERVICE`,
 /// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
@@ -33,7 +35,14 @@ pub(super) fn check(script: &str) -> World {
     };
     new_loop(&mut world);
     let lines = ["node a", "node b", "node c"].into_iter().chain(script.lines().map(str::trim));
+    let mut seen = BTreeMap::new();
     for line in lines {
+        for condition in conditions(&world) {
+            let is_id = |word: &str| word.len() == 25 && word.starts_with('0');
+            let mut words = condition.reason().split(|letter: char| !letter.is_alphanumeric());
+            assert!(!words.any(is_id), "an id stands for a name in: {}", condition.reason());
+            seen.insert(condition.kind.as_str(), condition);
+        }
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["!", ref expected @ ..] => {
                 let show = |condition: Condition| {
@@ -55,6 +64,9 @@ pub(super) fn check(script: &str) -> World {
                     "{}",
                     first.line()
                 );
+            }
+            ["ended", kind, ref text @ ..] => {
+                assert_eq!(ended(&world.state, &seen[kind]).reason(), text.join(" "));
             }
             ["never"] => assert_eq!(world.conditions_begun, 0, "{script}"),
             ["leader"] => new_loop(&mut world),
@@ -249,6 +261,7 @@ fn a_node_that_is_meant_to_be_off_is_only_a_notice() {
          ! node_down:b:notice
          forget b
          !
+         ended node_down node `b` was removed
          shutdown c
          bye c
          wait 20
@@ -341,7 +354,8 @@ fn updates_that_stop_or_return_are_reported() {
 #[test]
 fn jobs_fail_hang_and_are_missed() {
     check(
-        "service once 1 job=1 restart=none\nfail once.1\nwait 3\n! job_failed:once:warning\nskip 86400\n!",
+        "service once 1 job=1 restart=none\nfail once.1\nwait 3\n! job_failed:once:warning\nskip 86400\n!
+         ended job_failed \"job failed\" is no longer reported for service `once`",
     );
     check("service once 1 job=1 cpus=100\nwait 62\n! job_hanging:once:warning\ndelete once\n!");
     check(
@@ -352,6 +366,7 @@ fn jobs_fail_hang_and_are_missed() {
          wait 20
          complete cron.1
          !
+         ended job_failed service `cron` has completed a run
          skip 100
          ! job_missed:cron:warning
          wait 70
@@ -374,7 +389,7 @@ fn a_quorum_is_fragile_when_one_more_failure_loses_it() {
          managers a b -c
          wait 7
          ! quorum_fragile:cluster:warning
-         says missing is `c`
+         says no answer from `c`, so only 2 of 3 managers are left
          managers a b
          wait 1
          ! quorum_fragile:cluster:notice
@@ -422,9 +437,13 @@ fn certificates_backups_and_copies_are_late() {
          skip 700
          wait 11
          ! replicas_missing:db:critical node_down:a:warning backup_late:data:warning
+         says if that node is lost for good, so is what was written after the backup of
          heal a
          wait 10
-         !",
+         !
+         ended node_down node `a` is up again
+         ended replicas_missing service `db` has all its replicas again
+         ended backup_late volume `data` has a new backup",
     );
     check(
         "btrfs a
@@ -441,6 +460,27 @@ fn certificates_backups_and_copies_are_late() {
          wait 10
          !",
     );
+}
+
+#[test]
+fn a_database_whose_node_is_down_says_so_and_what_that_means_for_its_data() {
+    check(
+        "service db 1 volume=data
+         kill a
+         wait 30
+         ! replicas_missing:db:critical node_down:a:warning
+         says has 0 of 1 replicas: node `a` is down, and has its volume `data`
+         says so is the data, because it has no backup and no standby copy",
+    );
+}
+
+#[test]
+fn after_a_restore_a_replica_counts_as_ready_only_once_its_node_has_reported() {
+    let mut world = check("service web 3");
+    let ready = |world: &World| replicas(&world.state, &world.service("web")).unwrap().ready;
+    assert_eq!(ready(&world), 3);
+    world.change_node("a", |node| node.data.owes_report = true);
+    assert_eq!(ready(&world), 2);
 }
 
 #[test]

@@ -11,6 +11,7 @@
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it.
 //! * `stamps`: where the disks know more than the records.
+//! * `stranded`: what it means for data that its node is down.
 //! * `orders`: what a node is told.
 
 pub(crate) mod changes;
@@ -27,4 +28,5 @@ pub(crate) mod restore;
 pub(crate) mod restore_target;
 pub(crate) mod review;
 pub(crate) mod stamps;
+pub(crate) mod stranded;
 pub(crate) mod writers;

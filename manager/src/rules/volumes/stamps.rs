@@ -3,6 +3,7 @@
 //! A stamp is only what a node reports, and the node may lie. So it delays tasks only right after a recovery of the
 //! cluster, and never causes data to move.
 
+use crate::rules::arguments;
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::volume::found::{Doubt, FoundData, NodeData, Standstill};
@@ -99,8 +100,7 @@ pub(crate) struct Warning {
 pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
     let name = &volume.name;
     let holder = state.node_name(volume.node_id);
-    let is_ambiguous = || state.volumes().any(|other| other.name == *name && other.id != volume.id);
-    let argument = || if is_ambiguous() { volume.id.to_string() } else { name.clone() };
+    let argument = || arguments::volume(state, volume);
     let is_own = |(node, found): &(&Node, &FoundData)| {
         volume.status.doubt.is_some()
             && is_in_place(volume, node.id, found)
@@ -124,7 +124,7 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
             fix: format!(
                 "go on with that data by `shoal volume adopt {argument} --node {}{from}`, or with the record's by \
                  `shoal volume adopt {argument}`",
-                node_argument(state, node)
+                arguments::node(state, node)
             ),
             is_conflict: true,
         });
@@ -140,7 +140,7 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
         Doubt::Recovered => {
             let nodes: Vec<&Node> = awaited(state).collect();
             let names = level::names(&nodes, |_| true)?;
-            let first = node_argument(state, nodes.first()?);
+            let first = arguments::node(state, nodes.first()?);
             (
                 format!(
                     "the cluster was recovered, and {names} may have newer data of volume `{name}`"
@@ -153,17 +153,6 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
         }
     };
     Some(Warning { reason, fix, is_conflict: false })
-}
-
-/// The node in a command that people paste into a shell. A node chooses its own name, and one that has joined again
-/// shares it with its former self.
-fn node_argument(state: &State, node: &Node) -> String {
-    let name = node.display_name();
-    let is_plain = name != "self"
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-    let is_unique = state.nodes().all(|other| other.id == node.id || other.display_name() != name);
-    if is_plain && is_unique { name } else { node.id.to_string() }
 }
 
 /// The tasks that the node must leave as they are.
