@@ -2,11 +2,11 @@
 
 use super::handler::{Call, Handler};
 use crate::loops::scheduler::{cluster_of, request_of};
-use crate::rules::crashes::{Account, Crashes};
+use crate::rules::crashes::{self, Account, Crashes};
 use crate::rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
 use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::task::serves;
-use crate::rules::volumes::failover;
+use crate::rules::volumes::{failover, stranded};
 use crate::rules::{Failure, platforms, progress};
 use crate::store::{State, slot_of};
 use shoal_model::control::request::ExplainService;
@@ -76,6 +76,9 @@ fn explain_requests(
              {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
         ),
     };
+    if score == Score::default() {
+        return Some(format!("so far there were no requests; {outlook}"));
+    }
     Some(format!("so far {score}; {outlook}"))
 }
 
@@ -102,7 +105,9 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
         tasks.extend(explain_absence(state, service));
     }
     let mut summary = summary(state, service, misplaced.len(), now);
-    if let Some(update) = explain_update(state, service, placement.as_ref(), &crashes, now) {
+    let update = explain_canary(state, service, &tasks)
+        .or_else(|| explain_update(state, service, &tasks, placement.as_ref(), &crashes, now));
+    if let Some(update) = update {
         summary = format!("{summary}\n{update}");
     }
     for note in service.automation.notes() {
@@ -146,10 +151,47 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     notes.collect()
 }
 
+/// The advice for the first of the explained tasks that has the service's newest spec. An update's own advice begins with
+/// it, so that clients can show it only once.
+fn fix_of_new_task<'a>(
+    state: &State,
+    service: &Service,
+    tasks: &'a [TaskExplanation],
+) -> Option<&'a str> {
+    let is_new = |id| state.task(id).is_some_and(|task| task.spec_version == service.spec_version);
+    let found = tasks.iter().find(|task| !task.fix.is_empty() && is_new(task.task_id))?;
+    Some(&found.fix)
+}
+
+/// How the canary stands, if there is one. A promotion is offered only while its tasks are well.
+fn explain_canary(state: &State, service: &Service, tasks: &[TaskExplanation]) -> Option<String> {
+    let status = service.update_status.as_ref().filter(|_| !service.pending_delete)?;
+    let versions = progress::versions(state, service, &BTreeMap::new());
+    let [stable, canary] = &versions[..] else { return None };
+    let share = match (stable.ready, canary.ready) {
+        (_, 0) => "the canary has no ready task, and gets no requests",
+        (0, _) => "the stable version has no ready task, so the canary gets all requests",
+        _ => &status.message,
+    };
+    let stack = service.stack().and_then(|name| state.stack_by_name(name));
+    let (noun, name) = match stack.filter(|stack| stack.undecided_canary().is_some()) {
+        Some(stack) => ("stack", &stack.name),
+        None => ("svc rollout", &service.spec.name),
+    };
+    let abort = format!("give the canary up with `shoal {noun} abort {name}`");
+    let advice = match fix_of_new_task(state, service, tasks) {
+        Some(fix) => format!("to fix: {fix}; or {abort}"),
+        None if canary.ready == 0 => format!("to fix: wait until it is ready, or {abort}"),
+        None => format!("to decide: use `shoal {noun} promote {name}`, or {abort}"),
+    };
+    Some(format!("{share}\n  {advice}"))
+}
+
 /// Why an unfinished update is not advancing, and the way out.
 fn explain_update(
     state: &State,
     service: &Service,
+    tasks: &[TaskExplanation],
     placement: Option<&shoal_scheduler::Cluster>,
     crashes: &Crashes<'_>,
     now: Timestamp,
@@ -161,23 +203,16 @@ fn explain_update(
     } else {
         String::new()
     };
-    if let [stable, canary] = &progress::versions(state, service, &BTreeMap::new())[..] {
-        let share = match (stable.ready, canary.ready) {
-            (_, 0) => "the canary has no ready task, and gets no requests",
-            (0, _) => "the stable version has no ready task, so the canary gets all requests",
-            _ => &status.message,
-        };
-        return Some(format!(
-            "{share}\n  way out: `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`"
-        ));
-    }
     if status.state.is_paused() {
         let fix = match status.held {
             true => format!("continue with `shoal svc rollout resume {name}`"),
             false if status.awaits_start => format!("wait, and watch `shoal svc logs -f {name}`"),
-            false => format!("correct the service or retry with `shoal svc update {name}`"),
+            false => fix_of_new_task(state, service, tasks).map_or_else(
+                || format!("correct the service, or try again with `shoal svc update {name}`"),
+                str::to_owned,
+            ),
         };
-        return Some(format!("{}\n  way out: {fix}{undo}", status.message));
+        return Some(format!("{}\n  to fix: {fix}{undo}", status.message));
     }
     if !status.state.is_moving() {
         return None;
@@ -187,9 +222,9 @@ fn explain_update(
             let TaskExplanation { name: task, reason, mut fix, .. } =
                 explain_task(state, task, placement, crashes);
             if fix.is_empty() {
-                fix = format!("see `shoal svc logs {name}` and correct the service");
+                fix = crashes::see_logs(name);
             }
-            format!("the update is stuck on `{task}`: {reason}\n  way out: {fix}{undo}")
+            format!("the update is stuck on `{task}`: {reason}\n  to fix: {fix}{undo}")
         }
         Some(Obstacle::Starting(task)) => {
             format!("the update is waiting for `{}` to start serving", task.name())
@@ -201,12 +236,13 @@ fn explain_update(
         ),
         None => match crashed_since(state, service, status.started_at) {
             Some(task) => format!(
-                "`{}` has crashed during the update\n  way out: see `shoal svc logs {name}` and \
-                 correct the service{undo}",
-                task.name()
+                "`{}` has crashed during the update\n  to fix: {}{undo}",
+                task.name(),
+                fix_of_new_task(state, service, tasks)
+                    .map_or_else(|| crashes::see_logs(name), str::to_owned)
             ),
             None => {
-                "the update is waiting for --update-delay or --update-monitor to pass".to_owned()
+                "the update is waiting to see that its new tasks stay up (--update-monitor), or between two batches (--update-delay)".to_owned()
             }
         },
     })
@@ -232,6 +268,9 @@ fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -
         _ if service.spec.job.is_some() => {
             let completed = super::service::view(state, service, now).completed_tasks;
             format!("{running} tasks running, {completed} completed")
+        }
+        ServiceMode::Replicated { replicas } if running as u64 > replicas => {
+            format!("{running} tasks running, of which {replicas} will stay")
         }
         ServiceMode::Replicated { replicas } => format!("{running} of {replicas} tasks running"),
         ServiceMode::Global => format!("{running} tasks running, one per eligible node"),
@@ -327,13 +366,20 @@ fn explain_task(
             explanation.nodes = shoal_scheduler::explain(placement, &request_of(state, task));
         }
         explain_waiting(state, task, &mut explanation);
+        // It does not matter why the other nodes would refuse a task whose data is elsewhere.
+        if let Some(reason) = stranded::describe(state, task) {
+            explanation.reason = reason;
+            explanation.nodes.clear();
+        }
     } else if status.state.is_terminal() && task.desired <= TaskState::Running {
-        explain_end(task, crashes.account(task), &mut explanation);
+        explain_end(state, task, crashes.account(task), &mut explanation);
     } else if let Some(text) = unreachable_node(state, task) {
         explanation.reason = text;
-        explanation.fix = "bring the node back; the task is replaced elsewhere once the down limit has passed, unless \
-                           its volume keeps it there"
-            .to_owned();
+        // A task that is no longer wanted needs nothing from its node.
+        if task.desired <= TaskState::Running {
+            "bring the node back; if it stays away, the task moves to another node, unless its volume keeps it there"
+                .clone_into(&mut explanation.fix);
+        }
     } else if task.desired > TaskState::Running {
         // An orderly stop needs no advice, whatever happened before.
     } else if status.state < TaskState::Running && !status.err.is_empty() {
@@ -346,7 +392,7 @@ fn explain_task(
     } else if let Some(account) = crashes.account(task) {
         explain_crashes(task, account, &mut explanation);
     } else if status.has_flapped() || status.exits.last().is_some_and(ExitRecord::is_success) {
-        explanation.fix = format!("see `shoal svc logs {name}`");
+        explanation.fix = crashes::see_logs(name);
     }
     explanation
 }
@@ -366,7 +412,12 @@ fn explain_crashes(task: &Task, account: Account, explanation: &mut TaskExplanat
 }
 
 /// A task that has ended and gets no successor.
-fn explain_end(task: &Task, account: Option<Account>, explanation: &mut TaskExplanation) {
+fn explain_end(
+    state: &State,
+    task: &Task,
+    account: Option<Account>,
+    explanation: &mut TaskExplanation,
+) {
     let policy = &task.spec.restart;
     let setting = match (policy.condition, policy.attempts_max()) {
         (RestartCondition::None, _) => "--restart-condition none".to_owned(),
@@ -381,9 +432,11 @@ fn explain_end(task: &Task, account: Option<Account>, explanation: &mut TaskExpl
         _ => format!("it has ended ({})", explanation.reason),
     };
     explanation.reason = format!("{how}, and its restart policy (`{setting}`) does not restart it");
-    explanation.fix = format!("`shoal svc update --force {}` runs it again", task.service_name);
+    let is_scheduled = state.service(task.service_id).is_some_and(|it| it.spec.schedule.is_some());
+    let command = if is_scheduled { "run-now" } else { "update --force" };
+    explanation.fix = format!("`shoal svc {command} {}` runs it again", task.service_name);
     if let Some(account) = account.filter(|_| task.status.state == TaskState::Failed) {
-        explanation.fix = format!("{}; {}", account.fix, explanation.fix);
+        explanation.fix = format!("{}; after that, {}", account.fix, explanation.fix);
     }
 }
 
@@ -423,7 +476,7 @@ fn activity(task: &Task) -> (&'static str, String) {
             return ("running", with_error("it was ready, but gets no connections now"));
         }
         TaskState::Running if status.err.is_empty() => {
-            ("starting", "it is running but not ready yet: its health check has not passed")
+            ("starting", "it is running, but is not ready yet")
         }
         TaskState::Running => return ("starting", with_error("it is still starting")),
         _ => ("starting", "its container is being started"),

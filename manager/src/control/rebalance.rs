@@ -101,7 +101,7 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
         format!("`{}` is being moved to node `{}`", task.name(), state.node_name(to))
     }));
     lines.extend(recent_failure(service, now).map(|failure| {
-        format!("{}\n  way out: mend that, and run `shoal svc rebalance {name}`", failure.reason)
+        format!("{}\n  to fix: mend that, and run `shoal svc rebalance {name}`", failure.reason)
     }));
     lines
 }

@@ -151,10 +151,13 @@ fn fix(task: &Task, cause: ExitCause) -> String {
              program use less",
             limit >> 20
         ),
-        _ => {
-            format!("see `shoal svc logs {name}`, and correct the service with `shoal svc update`")
-        }
+        _ => see_logs(name),
     }
+}
+
+/// The advice for a service whose program fails by itself.
+pub(crate) fn see_logs(service: &str) -> String {
+    format!("find the cause with `shoal svc logs {service}`, and correct it")
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ impl Reasons {
             self.seen.clear();
             return String::new();
         }
-        let mut parts = explain::paragraphs(&tasks);
+        let mut parts = explain::paragraphs(&summary, &tasks);
         parts.insert(0, Paragraph { names: String::new(), text: harmless(&summary) + "\n" });
         let present: BTreeSet<_> = parts.iter().map(|part| part.text.clone()).collect();
         // A reason that was missing from a single answer is not printed again.
