@@ -19,6 +19,7 @@ export const autoscale = (service: Service): Action<"range"> => ({
   verb: "Autoscale",
   object: service.Spec.Name,
   needs: toChange(stackOf(service)),
+  definedBy: stackOf(service),
   text: "The load chooses the number of replicas. It rises at once, and falls slowly.",
   fields: {
     range: {
@@ -34,6 +35,7 @@ export const followImage = (service: Service): Action<"period"> => ({
   verb: "Follow tag",
   object: `of ${service.Spec.Name}`,
   needs: toChange(stackOf(service)),
+  definedBy: stackOf(service),
   text: "Whatever is pushed to the image's tag is deployed, in a rolling update.",
   fields: {
     period: {

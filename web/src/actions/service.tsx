@@ -1,43 +1,43 @@
 // What can be done to a service.
 
 import { docker, toChange, v1 } from "../api/client";
-import type { Service, ServiceSpec } from "../api/docker";
+import type { Service } from "../api/docker";
 import { imageName } from "../format";
 import { Preview } from "../parts/plan";
 import { stackIn, stackOf } from "../state/objects";
+import { useProgress } from "../state/progress";
 import { go } from "../state/route";
-import type { Action } from "../ui/action";
-import { changeSpec, readSpec } from "./change";
-
-type Edit = (spec: ServiceSpec) => void;
-
-const change = ({ ID }: Service, edit: Edit, query = {}) =>
-  changeSpec(`/services/${ID}`, edit, query);
-
-async function plan({ ID }: Service, edit: Edit) {
-  const { Spec } = await readSpec<ServiceSpec>(`/services/${ID}`);
-  edit(Spec);
-  return v1("post", "/plan", { body: { Services: [{ ...Spec }] } });
-}
+import { type Action, UndoneBy } from "../ui/action";
+import { Note } from "../ui/layout";
+import { change, type Edit, plan, withWarnings } from "./service-edit";
 
 export function scale(service: Service): Action<"replicas"> {
   const { Name, Mode } = service.Spec;
-  const to = (replicas: string) => (spec: ServiceSpec) => {
-    spec.Mode.Replicated = { Replicas: Number(replicas) };
-  };
+  const to =
+    (replicas: string): Edit =>
+    (spec) => {
+      spec.Mode.Replicated = { Replicas: Number(replicas) };
+    };
+  const isAutoscaled = "shoal.autoscale" in service.Spec.Labels;
   const initial = `${Mode.Replicated?.Replicas ?? 1}`;
   return {
     verb: "Scale",
     object: Name,
     needs: toChange(stackOf(service)),
-    text:
-      service.Spec.Labels["shoal.autoscale"] &&
-      "This service is autoscaled. You can only stop it with 0, and start it again.",
+    text: isAutoscaled
+      ? "This service is autoscaled. You can only stop it with 0, and start it again."
+      : undefined,
     fields: { replicas: { label: "Replicas", type: "number", initial } },
     command: ({ replicas }) => ["svc", "scale", `${Name}=${replicas}`],
-    preview: ({ replicas }) =>
-      replicas && <Preview of={replicas} load={() => plan(service, to(replicas))} />,
-    run: ({ replicas }) => change(service, to(replicas)),
+    preview: ({ replicas }) => (
+      <>
+        {replicas && <Preview of={replicas} load={() => plan(service, to(replicas))} />}
+        {(!isAutoscaled || replicas === "0") && (
+          <UndoneBy stack={stackOf(service)} only="if its file sets `replicas` for this service" />
+        )}
+      </>
+    ),
+    run: ({ replicas }) => change(service, to(replicas)).then(withWarnings),
   };
 }
 
@@ -52,7 +52,7 @@ export function restart(service: Service): Action {
     text: "All tasks are replaced in a rolling update. The settings stay as they are.",
     command: () => ["svc", "restart", service.Spec.Name],
     preview: () => <Preview load={() => plan(service, edit)} />,
-    run: () => change(service, edit),
+    run: () => change(service, edit).then(withWarnings),
   };
 }
 
@@ -72,12 +72,20 @@ export function rebalance(service?: Service): Action {
 
 export function setImage(service: Service): Action<"image" | "canary"> {
   const { Name, TaskTemplate } = service.Spec;
+  const initial = imageName(TaskTemplate.ContainerSpec.Image);
+  // The plan leaves the tag as it is, so that typing asks no registry.
+  const unpinned =
+    (image: string): Edit =>
+    (spec) => {
+      spec.TaskTemplate.ContainerSpec.Image = image;
+    };
   return {
     verb: "Set image",
     object: `of ${Name}`,
     needs: toChange(stackOf(service)),
+    definedBy: stackOf(service),
     fields: {
-      image: { label: "Image", initial: imageName(TaskTemplate.ContainerSpec.Image) },
+      image: { label: "Image", initial },
       canary: {
         label: "Try it first on this percentage of a route's requests (optional)",
         type: "number",
@@ -90,6 +98,11 @@ export function setImage(service: Service): Action<"image" | "canary"> {
       canary && `--canary=${canary}%`,
       Name,
     ],
+    preview: ({ image, canary }) =>
+      !canary &&
+      !["", initial].includes(image.trim()) && (
+        <Preview of={image} load={() => plan(service, unpinned(image.trim()))} />
+      ),
     async run(values) {
       const name = values.image.trim();
       const pinned = await v1("get", "/images/pin", { query: { name } });
@@ -98,7 +111,7 @@ export function setImage(service: Service): Action<"image" | "canary"> {
         if (pinned.Image) task.Placement = { ...task.Placement, Platforms: pinned.Platforms };
       };
       const warnings = await change(service, edit, { shoalCanary: values.canary });
-      return [pinned.Warning, warnings].filter(Boolean).join("\n");
+      return withWarnings(pinned.Warning, warnings);
     },
   };
 }
@@ -107,6 +120,7 @@ export const rollBack = ({ ID, Spec }: Service, to: number): Action => ({
   verb: "Roll back",
   object: `${Spec.Name} to version ${to}`,
   needs: toChange(stackIn(Spec.Labels)),
+  definedBy: stackIn(Spec.Labels),
   command: () => ["svc", "rollback", `--to=${to}`, Spec.Name],
   preview: () => (
     <Preview
@@ -124,13 +138,32 @@ const STEERING = {
   abort: ["Abort", "The service returns to the last version that reached every task."],
 } as const;
 
-export const steer = ({ ID, Spec }: Service, action: keyof typeof STEERING): Action => ({
+/** The verdict can change while the dialog is open, so the dialog asks for it itself. */
+function PromotionWarning({ service }: { service: Service }) {
+  const health = useProgress(service).data?.CanaryHealth;
+  if (health === "failing") {
+    return (
+      <Note tone="bad">
+        This canary is failing. If you promote it, all visitors get the failing version. Abort it
+        instead, unless you know that the cause is elsewhere.
+      </Note>
+    );
+  }
+  return (
+    health === "unproven" && (
+      <Note tone="warn">There is no evidence yet that this canary works.</Note>
+    )
+  );
+}
+
+export const steer = (service: Service, action: keyof typeof STEERING): Action => ({
   verb: STEERING[action][0],
-  object: `the update of ${Spec.Name}`,
-  needs: toChange(stackIn(Spec.Labels)),
+  object: `the update of ${service.Spec.Name}`,
+  needs: toChange(stackOf(service)),
   text: STEERING[action][1],
-  command: () => ["svc", "rollout", action, Spec.Name],
-  run: () => v1("post", "/services/{name}/rollout", { name: ID, query: { action } }),
+  preview: () => action === "promote" && <PromotionWarning service={service} />,
+  command: () => ["svc", "rollout", action, service.Spec.Name],
+  run: () => v1("post", "/services/{name}/rollout", { name: service.ID, query: { action } }),
 });
 
 export const runNow = ({ ID, Spec }: Service): Action => ({

@@ -36,7 +36,7 @@ export interface TaskSpec {
     Healthcheck?: { Test?: string[] };
   };
   ForceUpdate: number;
-  Resources?: { Limits: Resources; Reservations: Resources };
+  Resources?: { Limits?: Resources; Reservations?: Resources };
   RestartPolicy?: { Condition: string };
   Placement?: { Constraints?: string[]; Platforms?: Platform[] };
   Networks?: { Target: string }[];
@@ -101,7 +101,9 @@ export type TaskState =
 export interface Task extends Stored<TaskSpec> {
   ServiceID: string;
   NodeID?: string;
+  /** Counts from 1, and in a job from 0. */
   Slot?: number;
+  JobIteration?: object;
   DesiredState: TaskState;
   Status: {
     Timestamp: string;

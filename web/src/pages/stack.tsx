@@ -10,7 +10,7 @@ import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
 import { Link } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
-import { revisionOf } from "../parts/rollout";
+import { revisionOf } from "../state/progress";
 import { ServiceTable } from "../parts/tables";
 import { Usage } from "../parts/usage";
 import { Version } from "../parts/version";

@@ -1,18 +1,20 @@
 // One task.
 
+import { useRef } from "preact/hooks";
 import { toChange } from "../api/client";
-import { imageName, shortId } from "../format";
-import { nodeLink } from "../parts/links";
+import type { Task } from "../api/docker";
+import { imageName, sentence, shortId } from "../format";
+import { nodeLink, serviceLink } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
 import { Explanation } from "../parts/rollout";
 import { code, TaskSettings } from "../parts/settings";
 import { Terminal } from "../parts/terminal";
 import { Usage } from "../parts/usage";
 import { cluster } from "../state/cluster";
-import { stackOf, taskName, taskState } from "../state/objects";
+import { isRunning, stackOf, taskName, taskState } from "../state/objects";
 import { href } from "../state/route";
 import { canWrite } from "../ui/action";
-import { Card, Facts, Missing, Page, Skeleton, Tabs } from "../ui/layout";
+import { Card, Empty, Facts, Missing, Note, Page, Skeleton, Tabs } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Prose, When } from "../ui/text";
 
@@ -22,15 +24,23 @@ export function TaskPage({ name: id }: { name: string }) {
   if (!task) return loaded.tasks ? <Missing kind="task" name={shortId(id)} /> : <Skeleton />;
   const service = services.get(task.ServiceID);
   const { Status, Shoal } = task;
+  const exits = Shoal.Exits.map((it) => ({ time: Date.parse(it.At) / 1000, label: "exit" }));
   const overview = (
     <>
+      {Status.Err && (
+        <Note tone={taskState(task).tone === "bad" ? "bad" : "warn"}>
+          <Prose text={sentence(Status.Err)} />
+        </Note>
+      )}
       {service && <Explanation service={service} task={id} />}
       <Card>
         <Facts
           facts={{
+            Service: service && serviceLink(service),
             Node: nodeLink(task.NodeID),
             Since: <When time={Status.Timestamp} />,
-            Error: Status.Err && <Prose text={Status.Err} />,
+            Created: <When time={task.CreatedAt} />,
+            Restarts: Shoal.Restarts,
             Addresses: task.NetworksAttachments?.flatMap((it) => it.Addresses).map(code),
             ID: code(id),
             Container: code(shortId(Status.ContainerStatus?.ContainerID ?? "")),
@@ -50,7 +60,7 @@ export function TaskPage({ name: id }: { name: string }) {
           />
         </Card>
       )}
-      <Usage of={{ task: id }} />
+      <Usage of={{ task: id }} marks={exits} limits={task.Spec.Resources?.Limits} />
     </>
   );
   const up = service && { [service.Spec.Name]: href("services", service.Spec.Name) };
@@ -65,12 +75,27 @@ export function TaskPage({ name: id }: { name: string }) {
         tabs={{
           overview,
           logs: <TaskLogs of="tasks" name={id} tasks={[task]} />,
-          terminal: canWrite(toChange(service && stackOf(service))) && (
-            <Terminal target={{ task: id }} />
-          ),
+          terminal: canWrite(toChange(service && stackOf(service))) && <Shell task={task} />,
           settings: <TaskSettings spec={task.Spec} />,
         }}
       />
     </Page>
+  );
+}
+
+/** A terminal that is open stays when its task ends, so that its last output can be read. */
+function Shell({ task }: { task: Task }) {
+  const hasRun = useRef(false);
+  hasRun.current ||= isRunning(task);
+  return hasRun.current ? (
+    <Terminal target={{ task: task.ID }} />
+  ) : (
+    <Card>
+      <Empty
+        icon="containers"
+        title="This task is not running"
+        text="The terminal of its service can run a one-off command in a new task."
+      />
+    </Card>
   );
 }

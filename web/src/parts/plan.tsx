@@ -11,10 +11,13 @@ const SERVICES_MAX = 30;
 const TASKS_MAX = 8;
 
 function changeLines({ Field, Old, New }: V1["Change"]): string[] {
-  const name = Field.replace(/^TaskTemplate\.(ContainerSpec\.)?/, "");
+  const name = Field.replace(/^TaskTemplate\.(ContainerSpec\.)?/, "")
+    .replace(/^Shoal\.Routes\..*/, "Route")
+    .replace(/\.NanoCPUs$/, ".CPUs");
   const text = (value: unknown) => {
     if (typeof value === "string") return value.replace(/(@sha256:\w{12})\w+$/, "$1");
     if (typeof value !== "number") return JSON.stringify(value);
+    if (Field.endsWith(".NanoCPUs")) return value / 1e9;
     if (name.endsWith("Bytes")) return bytes(value);
     const isNanos = /(Delay|Monitor|Window|Period|Interval|Timeout)$/.test(name);
     return isNanos ? `${value / 1e9} s` : value;

@@ -5,62 +5,101 @@ import { v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { imageName, number, sentence } from "../format";
 import { groupBy } from "../state/cluster";
-import { useLoad } from "../state/load";
+import { type Loading, useLoad } from "../state/load";
 import { hasEnded, tasksOf } from "../state/objects";
+import { isFailing, isOfRelease, isUnfinished, revisionOf } from "../state/progress";
 import { Do } from "../ui/action";
-import { Card, Loaded, Unread } from "../ui/layout";
+import { Card, Loaded, Note, Unread } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Prose, When } from "../ui/text";
 import { Tasks } from "./map";
+import { ErrorShare } from "./route-link";
 
-/** Changes whenever the service or one of its tasks does. */
-export const revisionOf = (service: Service) =>
-  tasksOf(service).reduce((sum, it) => sum + it.Version.Index, service.Version.Index);
+type Progress = V1["Progress"];
 
-export function Rollout({ service }: { service: Service }) {
-  const update = service.UpdateStatus;
-  return update && !update.State.endsWith("completed") && <Unfinished service={service} />;
-}
+const VERDICTS = {
+  well: [
+    "ok",
+    "The canary has answered enough requests, and does no worse than the stable version.",
+  ],
+  unproven: [
+    "busy",
+    "It is too early to tell whether the canary works. It has to be ready, and to answer more requests.",
+  ],
+  failing: ["bad", "The canary is failing. Abort it, so that all visitors get the stable version."],
+} as const;
 
-function Unfinished({ service }: { service: Service }) {
-  const { State, StartedAt, Message } = service.UpdateStatus!;
-  const load = () => v1("get", "/services/{name}/progress", { name: service.ID });
-  const progress = useLoad(service.ID, load, { on: [revisionOf(service)], everyMs: 2000 });
-  const isCanary = !!progress.data?.Versions.length;
-  const next = isCanary ? "promote" : State.endsWith("paused") ? "resume" : "pause";
-  const aside = (
+export function Rollout({ service, progress }: { service: Service; progress: Loading<Progress> }) {
+  const { Versions = [], Warnings = [] } = progress.data ?? {};
+  return (
     <>
-      <Do action={steer(service, next)} primary={next !== "pause"} />
-      {!State.startsWith("rollback") && <Do action={steer(service, "abort")} />}
+      {Warnings.map((text) => (
+        <Note tone="warn">
+          <Prose text={sentence(text)} />
+        </Note>
+      ))}
+      {isUnfinished(service) && (
+        <Card
+          title={Versions.length ? "Canary" : "Rollout"}
+          aside={progress.data && <Steering service={service} progress={progress.data} />}
+        >
+          <Loaded from={progress}>{(it) => <Unfinished service={service} progress={it} />}</Loaded>
+        </Card>
+      )}
     </>
   );
-  const startedMs = Date.parse(StartedAt);
-  const live = tasksOf(service).filter((it) => !hasEnded(it));
-  const ages = groupBy(live, (it) => (Date.parse(it.CreatedAt) >= startedMs ? "New" : "Earlier"));
+}
+
+/** The main button takes a failing release back. It goes on only with one that nothing speaks against. */
+function Steering({ service, progress }: { service: Service; progress: Progress }) {
+  const { State } = service.UpdateStatus!;
+  const fails = isFailing(service, progress);
+  const next = progress.Versions.length ? "promote" : State.endsWith("paused") ? "resume" : "pause";
+  const isAdvised = {
+    promote: progress.CanaryHealth === "well",
+    resume: !fails && !progress.LastFailure?.Recent,
+    pause: false,
+  }[next];
   return (
-    <Card title={isCanary ? "Canary" : "Rollout"} aside={aside}>
-      <Loaded from={progress}>
-        {({ Summary, Reason, Versions }) => (
-          <>
-            <div class="body flow">
-              <p>
-                <Prose text={sentence(Reason || Message)} />{" "}
-                <span class="muted">
-                  · {Summary} · began <When time={StartedAt} />
-                </span>
-              </p>
-              {["New", "Earlier"].map((age) => (
-                <div class="generation">
-                  <h3>{age}</h3>
-                  <Tasks tasks={ages.get(age) ?? []} named={live.length <= 40} />
-                </div>
-              ))}
-            </div>
-            {isCanary && <Comparison versions={Versions} />}
-          </>
-        )}
-      </Loaded>
-    </Card>
+    <>
+      <Do
+        action={{ ...steer(service, next), danger: fails && next !== "pause" }}
+        primary={isAdvised}
+      />
+      {!State.startsWith("rollback") && <Do action={steer(service, "abort")} primary={fails} />}
+    </>
+  );
+}
+
+function Unfinished({ service, progress }: { service: Service; progress: Progress }) {
+  const { StartedAt, Message } = service.UpdateStatus!;
+  const { Summary, Reason, Versions, CanaryHealth } = progress;
+  const [tone, verdict] = CanaryHealth ? VERDICTS[CanaryHealth] : [];
+  const live = tasksOf(service).filter((it) => !hasEnded(it));
+  const generation = (title: string, isNew: boolean) => (
+    <div class={isNew && isFailing(service, progress) ? "generation bad" : "generation"}>
+      <h3>{title}</h3>
+      <Tasks
+        tasks={live.filter((it) => isOfRelease(service, it) === isNew)}
+        named={live.length <= 40}
+      />
+    </div>
+  );
+  return (
+    <>
+      <div class="body flow">
+        {tone && <Note tone={tone}>{verdict}</Note>}
+        <p>
+          <Prose text={sentence(Reason || Message)} />{" "}
+          <span class="muted">
+            · {Summary} · began <When time={StartedAt} />
+          </span>
+        </p>
+        {generation("New", true)}
+        {generation("Earlier", false)}
+      </div>
+      <Comparison versions={Versions} />
+    </>
   );
 }
 
@@ -76,7 +115,8 @@ const Comparison = ({ versions }: { versions: V1["VersionProgress"][] }) => (
       {
         title: "Errors",
         class: "number",
-        cell: (it) => it.Errors && `${((100 * it.Errors) / it.Requests).toFixed(1)}%`,
+        cell: (it) =>
+          it.Requests > 0 && <ErrorShare of={{ requests: it.Requests, errors: it.Errors }} />,
       },
     ]}
   />

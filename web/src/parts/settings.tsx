@@ -28,7 +28,8 @@ export const environment = (variables: string[] | null | undefined) =>
     );
   });
 
-export function TaskSettings({ spec }: { spec: TaskSpec }) {
+/** With `brief`, the variables and the limits are left to cards of their own. */
+export function TaskSettings({ spec, brief }: { spec: TaskSpec; brief?: boolean }) {
   const container = spec.ContainerSpec;
   const networks = cluster.value.network;
   return (
@@ -38,10 +39,10 @@ export function TaskSettings({ spec }: { spec: TaskSpec }) {
           Image: code(container.Image),
           Command: code(shellWords([...(container.Command ?? []), ...(container.Args ?? [])])),
           User: container.User,
-          Environment: environment(container.Env),
+          Environment: !brief && environment(container.Env),
           "Health check": code(container.Healthcheck?.Test?.slice(1).join(" ")),
-          Limits: resources(spec.Resources?.Limits),
-          Reservations: resources(spec.Resources?.Reservations),
+          Limits: !brief && resources(spec.Resources?.Limits),
+          Reservations: !brief && resources(spec.Resources?.Reservations),
           Restart: spec.RestartPolicy?.Condition,
           Constraints: spec.Placement?.Constraints?.map(code),
           Mounts: container.Mounts?.map((it) => code(`${it.Source ?? ""}:${it.Target}`)),
@@ -54,7 +55,7 @@ export function TaskSettings({ spec }: { spec: TaskSpec }) {
   );
 }
 
-/** The watch has Shoal's own settings as labels, so each of them gets a row here by itself. */
+/** The watch has Shoal's own settings as labels, so each of them gets a row here by itself. Routes have a card. */
 export function ServiceSettings({ service }: { service: Service }) {
   const { Labels, Mode, UpdateConfig: update, TaskTemplate } = service.Spec;
   const { Order = "stop-first", FailureAction = "pause" } = {
@@ -75,12 +76,16 @@ export function ServiceSettings({ service }: { service: Service }) {
             Updates:
               update &&
               `${update.Parallelism || "all"} at a time, ${Order}, ${FailureAction} on failure`,
-            ...Object.fromEntries(own.map(([key, value]) => [title(key), code(value)])),
+            ...Object.fromEntries(
+              own
+                .filter(([key]) => key !== "shoal.routes")
+                .map(([key, value]) => [title(key), code(value)]),
+            ),
             Labels: labelLines(Object.fromEntries(labels.filter((it) => !own.includes(it)))),
           }}
         />
       </Card>
-      <TaskSettings spec={TaskTemplate} />
+      <TaskSettings spec={TaskTemplate} brief />
     </>
   );
 }

@@ -5,14 +5,16 @@ import { useState } from "preact/hooks";
 import { ifAllowed } from "../api/client";
 import type { ContainerSummary, Service, Task } from "../api/docker";
 import { imageName, sortedBy } from "../format";
-import { cluster } from "../state/cluster";
+import { cluster, groupBy } from "../state/cluster";
 import { useEngine } from "../state/load";
 import { containerState, hasEnded, isJob, isLost, nodeName, serviceState } from "../state/objects";
-import { taskName, taskState, urgency } from "../state/objects";
+import { type State, taskName, taskState, urgency } from "../state/objects";
+import { type Route, servingState, useRoutes, useTraffic } from "../state/routes";
 import { Card, Choice, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Meter, Prose, When } from "../ui/text";
 import { Link, nodeLink, serviceLink, taskLink } from "./links";
+import { RouteLink } from "./route-link";
 
 export const ports = ({ Endpoint }: Service) =>
   (Endpoint.Ports ?? []).map((it) => `${it.PublishedPort ?? ""}:${it.TargetPort}/${it.Protocol}`);
@@ -31,40 +33,82 @@ export function Replicas({ service }: { service: Service }) {
   );
 }
 
-export const ServiceTable = ({ services, filter }: { services: Service[]; filter?: string }) => (
-  <Table
-    rows={sortedBy(services, (it) => it.Spec.Name)}
-    keyOf={(it) => it.ID}
-    filter={filter}
-    empty={{
-      icon: "services",
-      title: "No services yet",
-      text: "A service keeps a number of containers running, on whichever nodes have room.",
-      command: ifAllowed("admin", "shoal svc create --name web --replicas 3 --publish 80:80 nginx"),
-    }}
-    columns={[
-      { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },
-      {
-        title: "State",
-        value: (it) => urgency(serviceState(it)) + serviceState(it).label,
-        cell: (it) => <Badge {...serviceState(it)} />,
-      },
-      { title: "Replicas", cell: (it) => <Replicas service={it} /> },
-      { title: "Image", class: "wide", value: imageOf },
-      { title: "Ports", class: "wide", value: (it) => ports(it).join(", ") },
-      {
-        title: "Changed",
-        class: "wide",
-        value: (it) => Date.parse(it.UpdatedAt),
-        cell: (it) => <When time={it.UpdatedAt} />,
-      },
-    ]}
-  />
-);
+/** A row has room for this many addresses. */
+const ADDRESSES_MAX = 2;
 
-/** The tasks of a service, or those `onNode`. */
-export function TaskCard(props: { tasks: Task[]; onNode?: boolean; action?: ComponentChildren }) {
-  const { tasks, onNode, action } = props;
+function Addresses({ service, routes }: { service: Service; routes: Route[] }) {
+  const all = [...routes.map((it) => <RouteLink route={it} />), ...ports(service)];
+  return (
+    <>
+      {all.slice(0, ADDRESSES_MAX).map((it) => (
+        <div>{it}</div>
+      ))}
+      {all.length > ADDRESSES_MAX && (
+        <span class="muted">and {all.length - ADDRESSES_MAX} more</span>
+      )}
+    </>
+  );
+}
+
+export function ServiceTable({ services, filter }: { services: Service[]; filter?: string }) {
+  const routes = groupBy(useRoutes().data ?? [], (it) => it.ServiceID);
+  const traffic = useTraffic().data;
+  const routesOf = (service: Service) => routes.get(service.ID) ?? [];
+  const addresses = (service: Service) => [
+    ...routesOf(service).map((it) => it.Name),
+    ...ports(service),
+  ];
+  const stateOf = (service: Service) => servingState(service, traffic);
+  return (
+    <Table
+      rows={sortedBy(services, (it) => it.Spec.Name)}
+      keyOf={(it) => it.ID}
+      filter={filter}
+      empty={{
+        icon: "services",
+        title: "No services yet",
+        text: "A service keeps a number of containers running, on whichever nodes have room.",
+        command: ifAllowed(
+          "admin",
+          "shoal svc create --name web --replicas 3 --publish 80:80 nginx",
+        ),
+      }}
+      columns={[
+        { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },
+        {
+          title: "State",
+          value: (it) => urgency(stateOf(it)) + stateOf(it).label,
+          cell: (it) => <Badge {...stateOf(it)} />,
+        },
+        { title: "Replicas", cell: (it) => <Replicas service={it} /> },
+        { title: "Image", class: "wide", value: imageOf },
+        {
+          title: "Addresses",
+          value: (it) => addresses(it).join(" "),
+          cell: (it) =>
+            addresses(it).length > 0 && <Addresses service={it} routes={routesOf(it)} />,
+        },
+        {
+          title: "Changed",
+          class: "wide",
+          value: (it) => Date.parse(it.UpdatedAt),
+          cell: (it) => <When time={it.UpdatedAt} />,
+        },
+      ]}
+    />
+  );
+}
+
+interface TaskCardProps {
+  tasks: Task[];
+  /** They are the tasks of one node, and not of one service. */
+  onNode?: boolean;
+  action?: ComponentChildren;
+  /** For a page that knows more than a task's own state. */
+  stateOf?: (task: Task) => State;
+}
+
+export function TaskCard({ tasks, onNode, action, stateOf = taskState }: TaskCardProps) {
   const [which, setWhich] = useState<"Current" | "All">("Current");
   const current = tasks.filter((it) => !hasEnded(it) && (onNode || !isLost(it)));
   // A job, and a service that has given up, have only tasks that have ended.
@@ -85,8 +129,8 @@ export function TaskCard(props: { tasks: Task[]; onNode?: boolean; action?: Comp
               { title: "Name", value: taskName, cell: taskLink },
               {
                 title: "State",
-                value: (it) => urgency(taskState(it)),
-                cell: (it) => <Badge {...taskState(it)} />,
+                value: (it) => urgency(stateOf(it)),
+                cell: (it) => <Badge {...stateOf(it)} />,
               },
               !onNode && {
                 title: "Node",
@@ -102,7 +146,6 @@ export function TaskCard(props: { tasks: Task[]; onNode?: boolean; action?: Comp
               { title: "Since", class: "wide", cell: (it) => <When time={it.Status.Timestamp} /> },
               rows.some((it) => it.NodeID && it.Status.Err) && {
                 title: "Error",
-                class: "wide",
                 cell: ({ Status }) => Status.Err && <Prose text={Status.Err} />,
               },
             ]}

@@ -1,11 +1,24 @@
-// A shell in a task or a container.
+// A shell in a task or a container, or the command of a one-off task.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { serverGone } from "../api/client";
+import { shellWords } from "../format";
 import { Card, Failure } from "../ui/layout";
 import { Command } from "../ui/text";
+import type { Target } from "./xterm";
 
-export function Terminal({ target }: { target: { task: string } | { container: string } }) {
+interface Props {
+  target: Target;
+  /** The arguments of `shoal` that do the same, unless this is a shell. */
+  words?: string[];
+}
+
+const shellIn = (target: Target) => [
+  ...("task" in target ? ["svc", "exec"] : ["exec"]),
+  ...["-it", ...Object.values(target), "sh"],
+];
+
+export function Terminal({ target, words = shellIn(target) }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const [attempt, setAttempt] = useState(0);
   const [ended, setEnded] = useState<Error | number | null>();
@@ -22,16 +35,18 @@ export function Terminal({ target }: { target: { task: string } | { container: s
     };
     // eslint-disable-next-line react-hooks/exhaustive-deps -- `target` is a new object in each render, which must not restart the shell.
   }, [attempt]);
-  const words = "task" in target ? `svc exec -it ${target.task}` : `exec -it ${target.container}`;
+  const program = "one_off" in target ? "command" : "shell";
   return (
     <Card>
       <div class="toolbar">
-        <Command line={`shoal ${words} sh`} />
+        <Command line={`shoal ${shellWords(words)}`} />
         <span class={ended === undefined ? "muted wide" : "muted"} role="status">
-          {ended === undefined ? "Shift+Tab leaves the terminal" : "The shell has ended"}
+          {ended === undefined ? "Shift+Tab leaves the terminal" : `The ${program} has ended`}
           {typeof ended === "number" && ` with ${ended}`}
         </span>
-        {ended !== undefined && <button onClick={() => setAttempt(attempt + 1)}>New shell</button>}
+        {ended !== undefined && program === "shell" && (
+          <button onClick={() => setAttempt(attempt + 1)}>New shell</button>
+        )}
       </div>
       {ended instanceof Error && <Failure error={ended} />}
       <div class="shell">

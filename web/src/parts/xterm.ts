@@ -8,10 +8,13 @@ import { connect } from "../api/stream";
 /** More output than this that is not drawn yet is dropped, so that a flood can't exhaust the tab. */
 const BACKLOG_BYTES_MAX = 8 << 20;
 
+/** Each is an id. A one-off task runs its own command instead of a shell. */
+export type Target = { task: string } | { container: string } | { one_off: string };
+
 /** Starts a shell in `element`, and returns the function that ends it. */
 export function openShell(
   element: HTMLElement,
-  target: { task: string } | { container: string },
+  target: Target,
   end: (result: ApiError | number | null) => void,
 ) {
   const { fontFamily, backgroundColor, color } = getComputedStyle(element);

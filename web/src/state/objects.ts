@@ -79,7 +79,9 @@ export function nodeState({ ID, Status, Spec }: Node): State {
 
 export function taskName(task: Task): string {
   const service = cluster.value.service.get(task.ServiceID)?.Spec.Name ?? shortId(task.ServiceID);
-  return `${service}.${task.Slot ?? (task.NodeID ? nodeName(task.NodeID) : shortId(task.ID))}`;
+  // Logs, events and explanations count the tasks of a job from 1, like all others.
+  const slot = task.JobIteration && task.Slot !== undefined ? task.Slot + 1 : task.Slot;
+  return `${service}.${slot ?? (task.NodeID ? nodeName(task.NodeID) : shortId(task.ID))}`;
 }
 
 const ENDED = new Set<TaskState>([
@@ -96,6 +98,9 @@ export const hasEnded = (task: Task) => ENDED.has(task.Status.State);
 /** A task that was running when its node went down keeps that state, although nobody knows. */
 export const isLost = (task: Task) =>
   !hasEnded(task) && cluster.value.node.get(task.NodeID ?? "")?.Status.State === "down";
+
+/** Whether a shell can be started in the task. */
+export const isRunning = (task: Task) => task.Status.State === "running" && !isLost(task);
 
 export function taskState(task: Task): State {
   const word = task.Status.State;

@@ -1,8 +1,9 @@
 // Routes and their requests. A page asks once for all of them, and picks those that it shows.
 
 import { v1, type V1 } from "../api/client";
+import type { Service } from "../api/docker";
 import { useLoad } from "./load";
-import { type State, state } from "./objects";
+import { serviceState, type State, state, type Tone } from "./objects";
 
 const ROUTES_EVERY_MS = 5000;
 /** Nodes record their requests this often. */
@@ -77,15 +78,41 @@ export function sumTraffic(
 /** From 0 to 1. */
 export const errorShare = ({ requests, errors }: Counts) => (requests ? errors / requests : 0);
 
+const ROUTE_TONES = {
+  unknown: "idle",
+  serving: "ok",
+  impaired: "warn",
+  no_certificate: "bad",
+  failing: "bad",
+  down: "bad",
+  stopped: "idle",
+  closed: "bad",
+} satisfies Record<V1["RouteState"], Tone>;
+
+/** The daemon ignores the errors of a single path or client. They still keep a badge from being green. */
+function unlessErrors(known: State, { recent }: Traffic) {
+  const hasErrors = errorShare(recent) >= NOTABLE_ERROR_SHARE;
+  return known.tone === "ok" && hasErrors ? state("warn", "recent errors") : known;
+}
+
 /** What a visitor of the route meets. `traffic` is an answer of `useTraffic`. */
 export function routeState(route: Route, traffic?: V1["RouteTraffic"]): State {
-  const { recent } = sumTraffic(traffic, (it) => it.Route === route.Name);
-  if (route.Closed) return state("bad", "closed");
-  if (!route.ReadyTasks && !route.Spec.Redirect) return state("bad", "down");
-  if (route.Problems.length) return state("warn", "impaired");
-  if (errorShare(recent) >= NOTABLE_ERROR_SHARE) return state("warn", "errors");
-  return state("ok", "serving");
+  const { State: word = "unknown", Certificate, Name } = route;
+  if (word === "no_certificate" && Certificate?.State === "pending") {
+    return state("busy", "getting a certificate");
+  }
+  return unlessErrors(
+    state(ROUTE_TONES[word], word),
+    sumTraffic(traffic, (it) => it.Route === Name),
+  );
 }
+
+/** The state of a service by its tasks, its conditions and its requests. */
+export const servingState = (service: Service, traffic?: V1["RouteTraffic"]) =>
+  unlessErrors(
+    serviceState(service),
+    sumTraffic(traffic, (it) => it.Service === service.Spec.Name),
+  );
 
 /** Only letters, digits and hyphens, so neither a wildcard nor anything that changes a URL's meaning. */
 const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;

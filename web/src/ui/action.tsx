@@ -184,12 +184,7 @@ function Dialog({ action }: { action: Action<string> }) {
           />
         ))}
         {action.preview?.(settled)}
-        {action.definedBy && (
-          <Note tone="warn">
-            The next deployment of <code>{action.definedBy}</code> undoes this. To keep it, make the
-            same change in the stack's file.
-          </Note>
-        )}
+        <UndoneBy stack={action.definedBy} />
         <Command line={`shoal ${shellWords(words)}`} />
         <footer class="row">
           {outcome instanceof Error && <Failure error={outcome} />}
@@ -213,6 +208,15 @@ function Dialog({ action }: { action: Action<string> }) {
     </Modal>
   );
 }
+
+/** Says that a change will not last. `only` is the case in which that holds, such as `if …`. */
+export const UndoneBy = ({ stack, only }: { stack?: string | null; only?: string }) =>
+  stack && (
+    <Note tone="warn">
+      The next deployment of <code>{stack}</code> undoes this
+      {only && <Prose text={` ${only}`} />}. To keep it, make the same change in the stack's file.
+    </Note>
+  );
 
 const HandedOver = (props: Handover & { title: string; onClose(): void }) => (
   <Modal label={props.title} onClose={props.onClose}>

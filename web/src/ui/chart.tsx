@@ -131,6 +131,7 @@ function annotate(plot: uPlot, { marks = [], limit }: Props, style: CSSStyleDecl
     canvas.moveTo(bbox.left, y);
     canvas.lineTo(right, y);
   }
+  canvas.globalAlpha = 0.55;
   canvas.stroke();
   canvas.restore();
 }

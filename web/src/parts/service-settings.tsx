@@ -1,0 +1,60 @@
+// The settings of a service that can be edited.
+
+import { editLimits } from "../actions/limits";
+import { addVariables, changeVariable, nameOf } from "../actions/variables";
+import { removeVariable, valueOf } from "../actions/variables";
+import { may, toChange } from "../api/client";
+import type { Service } from "../api/docker";
+import { sortedBy } from "../format";
+import { stackOf } from "../state/objects";
+import { Do } from "../ui/action";
+import { Card, Facts } from "../ui/layout";
+import { Table } from "../ui/table";
+import { code, resources } from "./settings";
+
+export function Variables({ service }: { service: Service }) {
+  const seesValues = may(toChange(stackOf(service)));
+  // Variables often hold passwords, and this page is shown to others. Each value takes a click.
+  const value = (variable: string) => (
+    <details>
+      <summary class="muted">Show</summary>
+      {code(valueOf(variable)) || <span class="muted">It is empty.</span>}
+    </details>
+  );
+  return (
+    <Card title="Variables" aside={<Do action={addVariables(service)} />}>
+      <Table
+        rows={sortedBy(service.Spec.TaskTemplate.ContainerSpec.Env ?? [], nameOf)}
+        keyOf={nameOf}
+        empty={{ icon: "services", title: "No variables" }}
+        columns={[
+          { title: "Name", value: nameOf, cell: (it) => code(nameOf(it)) },
+          { title: "Value", cell: seesValues ? value : () => <span class="muted">Hidden</span> },
+          {
+            title: "",
+            cell: (it) => (
+              <>
+                <Do action={changeVariable(service, it)} />
+                <Do action={removeVariable(service, nameOf(it))} />
+              </>
+            ),
+          },
+        ]}
+      />
+    </Card>
+  );
+}
+
+export function Limits({ service }: { service: Service }) {
+  const { Limits, Reservations } = service.Spec.TaskTemplate.Resources ?? {};
+  return (
+    <Card title="Limits" aside={<Do action={editLimits(service)} />}>
+      <Facts
+        facts={{
+          "Each task may use": resources(Limits) || "All that its node has",
+          "Reserved for each": resources(Reservations) || "Nothing",
+        }}
+      />
+    </Card>
+  );
+}

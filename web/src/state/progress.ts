@@ -1,0 +1,38 @@
+// How a service's release does, as the leader judges it.
+
+import { v1, type V1 } from "../api/client";
+import type { Service, Task } from "../api/docker";
+import { useLoad } from "./load";
+import { tasksOf, trouble } from "./objects";
+
+/** The numbers of requests change without any change of an object. */
+const UNFINISHED_EVERY_MS = 2000;
+
+/** Changes whenever the service or one of its tasks does. */
+export const revisionOf = (service: Service) =>
+  tasksOf(service).reduce((sum, it) => sum + it.Version.Index, service.Version.Index);
+
+/** Whether an update, a canary or a rollback has begun and not ended. */
+export const isUnfinished = ({ UpdateStatus }: Service) =>
+  !!UpdateStatus && !UpdateStatus.State.endsWith("completed");
+
+export function useProgress(service: Service) {
+  const load = () => v1("get", "/services/{name}/progress", { name: service.ID });
+  const everyMs = isUnfinished(service) ? UNFINISHED_EVERY_MS : undefined;
+  return useLoad(`${service.ID} ${everyMs}`, load, { on: [revisionOf(service)], everyMs });
+}
+
+/** Whether the daemon knows of something that speaks against the unfinished release. */
+export function isFailing(service: Service, progress: V1["Progress"] | undefined) {
+  if (!progress || !isUnfinished(service)) return false;
+  if (progress.CanaryHealth) return progress.CanaryHealth === "failing";
+  return progress.Phase === "failed" || !!trouble(service.ID);
+}
+
+/** Whether the task has the unfinished release. A task that replaces a lost old one is young too. */
+export function isOfRelease({ UpdateStatus, Spec }: Service, task: Task) {
+  const program = ({ ContainerSpec: it }: Task["Spec"]) =>
+    JSON.stringify([it.Image, it.Command ?? [], it.Args ?? [], it.Env ?? []]);
+  const isYoung = Date.parse(task.CreatedAt) >= Date.parse(UpdateStatus?.StartedAt ?? "");
+  return isYoung && program(task.Spec) === program(Spec.TaskTemplate);
+}
