@@ -3,17 +3,14 @@
 import { editLimits } from "../actions/limits";
 import { addVariables, changeVariable, nameOf } from "../actions/variables";
 import { removeVariable, valueOf } from "../actions/variables";
-import { may, toChange } from "../api/client";
 import type { Service } from "../api/docker";
 import { sortedBy } from "../format";
-import { stackOf } from "../state/objects";
 import { Do } from "../ui/action";
 import { Card, Facts } from "../ui/layout";
 import { Table } from "../ui/table";
 import { code, resources } from "./settings";
 
 export function Variables({ service }: { service: Service }) {
-  const seesValues = may(toChange(stackOf(service)));
   // Variables often hold passwords, and this page is shown to others. Each value takes a click.
   const value = (variable: string) => (
     <details>
@@ -29,7 +26,7 @@ export function Variables({ service }: { service: Service }) {
         empty={{ icon: "services", title: "No variables" }}
         columns={[
           { title: "Name", value: nameOf, cell: (it) => code(nameOf(it)) },
-          { title: "Value", cell: seesValues ? value : () => <span class="muted">Hidden</span> },
+          { title: "Value", cell: value },
           {
             title: "",
             cell: (it) => (
