@@ -5,6 +5,7 @@ NAME.status  the status to answer with
 NAME.hold    while it exists, requests are noted but not answered
 NAME.log     a line per request: method, id, status, authorization and body
 NAME.alerts  a line per alert of a webhook that was not refused: change, kind, name, severity and the message's id
+NAME.texts   for each of those, a line with its change, reason, meaning and command, with tabs between them
 """
 import base64, hmac, json, pathlib, time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -23,9 +24,10 @@ class Receiver(BaseHTTPRequestHandler):
         with file("log").open("a") as log:
             log.write(f"{self.command} {id} {status} {self.headers['authorization']} {self.headers['x-title']} {body.decode()!r}\n")
         if status == 200 and body.startswith(b'{"type"'):
-            with file("alerts").open("a") as log:
+            with file("alerts").open("a") as log, file("texts").open("a") as texts:
                 for it in json.loads(body)["data"]["alerts"]:
                     log.write(f"{it['change']} {it['kind']} {it['subject']['name']} {it['severity']} {id}\n")
+                    texts.write("\t".join(it[field] for field in ("change", "reason", "meaning", "command")) + "\n")
         while file("hold").exists():
             time.sleep(0.05)
         self.send_response(status)

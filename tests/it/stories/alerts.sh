@@ -25,7 +25,7 @@ failing_job() { create "$1" --mode replicated-job --restart-condition none --con
 mkdir out
 out=(--mount "type=bind,src=$PWD/out,dst=/out")
 
-touch team.alerts
+touch team.alerts team.texts
 shoal alert add - --name team --wait 0s --severity notice <<<"http://me:hush@$server/team/hush" >team.key
 soon shoal alert test team
 
@@ -425,4 +425,17 @@ for it in json.load(sys.stdin): print(*(it["labels"].get(name, "-") for name in 
     soon is '' firing replicas_missing
 }
 
+# Each alert that was sent has names and no ids. A beginning has a meaning, and a command that the client understands. An end gives no order.
+check_texts() {
+    local change meaning command
+    cp team.texts texts
+    cut -f 2,4 texts >named
+    no_match -E '\b[0-9a-z]{25}\b' named
+    no_match $'^ended\t.*shoal ' texts
+    while IFS=$'\t' read -r change _ meaning command; do
+        [ "$change" = ended ] || { test -n "$meaning" && has Usage eval "$command --help"; }
+    done <texts
+}
+
 for part in "${@:2}"; do $part; done
+check_texts

@@ -24,6 +24,8 @@ everyday() {
     update --entrypoint /hunter2 web
     soon is '2 crash_loop:crasher update_rolled_back:web' verdict
     refused 'exited with code 7' shoal status
+    refused 'Problems:  1 critical, 1 warning' shoal status
+    refused 'No replica stays up' shoal status
     has hunter2 api shoal.sock /shoal/v1/status
     api read-only/shoal.sock /shoal/v1/status >reader
     has 'was rolled back' cat reader

@@ -121,12 +121,13 @@ for name in bank_web nothing "$(docker service inspect -f '{{.ID}}' bank_web)"; 
     has '--stack STACK' as vera api "/services/$name" -X DELETE
 done
 refused 'not found' dan svc exec bank_web true
-for words in 'logs web' 'ps web' 'inspect web' 'exec web true' 'run web true' 'scale web=1' 'update --force web' 'rm web' \
+for words in 'logs web' 'logs web.1' 'ps web' 'inspect web' 'exec web true' 'run web true' 'scale web=1' 'update --force web' 'rm web' \
     'explain web' 'history web' 'rollback web' 'cp web:/etc/hosts hosts'; do
     # shellcheck disable=SC2086 # Several words.
     refused 'did you mean `shop_web`?' dan svc $words
 done
 refused 'did you mean `bank_web` or `shop_web`?' shoal svc logs web
+refused 'did you mean `shop_data`?' dan volume backup data
 refused 'denied: use `shoal stack ps`' dan ps
 refused 'denied: use `shoal stack ps`' as dan docker ps
 refused 'denied: use `shoal svc logs`' vera logs shop_web
@@ -141,6 +142,17 @@ soon has 'secret remove' cat followed
 lacks bank cat followed
 shoal user rm vera
 wait $following || true
+
+# The removal of a token names the deployment that it leaves unfinished.
+cat >waiting.yaml <<'END'
+services:
+  migrate: {image: busybox, command: sleep 600, stop_signal: SIGKILL, deploy: {mode: replicated-job}}
+  web: {image: busybox, depends_on: {migrate: {condition: service_completed_successfully}}}
+END
+new_token ci --role deployer --stack 'shop*' >/dev/null
+as ci shoal stack deploy -d -c waiting.yaml shop3
+has 'a deployment of stack `shop3` by `ci` has not ended' shoal token rm ci
+shoal stack rm shop3
 
 # Docker's client.
 invite vic --role viewer --stack 'shop*'
