@@ -107,7 +107,8 @@ fn root_slot_waits_for_the_node_of_its_volume_and_can_get_an_empty_one() {
         test.cluster_mut().host_mut(&home).unwrap().kill().await.unwrap();
         eventually("the reason and the way out are told", async || {
             let text = test.shoal("manager1", "svc explain db").await;
-            let is_shown = text.contains(&format!("node `{home}` is down, and has its volume `data`"))
+            let is_shown = text
+                .contains(&format!("node `{home}` is down, and has its volume `data`"))
                 && text.matches("shoal volume reset data").count() == 1;
             if is_shown { Ok(()) } else { Err(text) }
         })

@@ -39,6 +39,15 @@ const DAY = new Intl.DateTimeFormat("en", { weekday: "short", month: "short", da
 /** The day, in the browser's zone, such as `Fri, Nov 20`. */
 export const day = (time: string) => DAY.format(new Date(time).getTime() || 0);
 
+const MOMENT = new Intl.DateTimeFormat("en", {
+  dateStyle: "medium",
+  timeStyle: "medium",
+  hourCycle: "h23",
+});
+
+/** The date and the time of day, in the browser's zone. */
+export const moment = (time: string) => MOMENT.format(new Date(time).getTime() || 0);
+
 export const sentence = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
 
 /** An image's name without the digest to which it is pinned. */

@@ -72,7 +72,7 @@ function timeFields(old: Settings | null): Record<string, Field> {
         chosen: "Choose the numbers",
       },
       initial: present ? "present" : old ? "all" : "usual",
-      hint: "The others are deleted from the repository after each backup.",
+      hint: "After each backup, older ones that are not kept are deleted from the repository.",
     },
     ...Object.fromEntries(RETENTION_KEYS.map((key) => [key, count(key)])),
   };
@@ -131,10 +131,15 @@ function Consequences(props: { old: Settings | null; values: Values; owner?: str
 }
 
 /** Only a backup shows that the settings work. */
-const firstBackup = (outcome: Promise<Handover[]>) =>
-  outcome.then(told, (error: Error) => {
-    throw new Error(`The settings are stored, but no backup was made with them.\n${error.message}`);
-  });
+const firstBackup = (outcome: Promise<Handover[]>, warnings: string[] = []) =>
+  outcome.then(
+    (made) => told([...made, { text: "", warnings }]),
+    (error: Error) => {
+      throw new Error(
+        `The settings are stored, but no backup was made with them.\n${error.message}`,
+      );
+    },
+  );
 
 const REPOSITORIES = "`s3:HOST/BUCKET/PATH`, `sftp:USER@HOST:/PATH`, or a folder";
 
@@ -179,8 +184,9 @@ export function setUpBackups(volume: Volume): Action<string> {
     ),
     async run(values, report) {
       await makeSecret(values, report);
-      await changePolicy(volume, (policy) => edited(policy, values));
-      return firstBackup(makeBackup(volume, report));
+      // The form is long, so its warnings may have been out of sight.
+      const { warnings } = await changePolicy(volume, (policy) => edited(policy, values));
+      return firstBackup(makeBackup(volume, report), warnings);
     },
   };
 }

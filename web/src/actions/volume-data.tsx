@@ -1,7 +1,7 @@
 // What replaces a volume's data or its node: a restore, a move, a failover, a reset or an adoption.
 
 import { hasRole, v1, type V1 } from "../api/client";
-import { bytes, sortedBy } from "../format";
+import { bytes, moment, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
 import { nodeName } from "../state/objects";
 import { isHolderLost, snapshotId, wholeCopies } from "../state/volumes";
@@ -77,7 +77,7 @@ function Replacement({ volume, together }: { volume: Volume; together: string })
     UsedBy.length > 0 &&
       (isHolderLost(volume)
         ? `Afterwards ${quoted(UsedBy)} can start again.`
-        : `Once the data is ready, Shoal stops ${quoted(UsedBy)}, and starts again with that data.`),
+        : `Once the data is ready, Shoal stops ${quoted(UsedBy)} and starts the tasks again with that data.`),
     others.length > 0 && `A task writes this volume together with ${quoted(others)}. ${together}`,
     !AwaitsData &&
       `The present data is not deleted. It is set aside on ${nodeName(NodeID)} until you remove it.`,
@@ -143,17 +143,20 @@ export const restore = (volume: Volume, backup: V1["ListedBackup"]): Action<stri
 function RestorePreview(props: { volume: Volume; backup: V1["ListedBackup"]; values: Values }) {
   const { volume, backup, values } = props;
   const inPlace = isInPlace(values);
+  const together = values.force
+    ? "Those that have no backup of the same instant stay as they are."
+    : "All of them go back to the same instant.";
   return (
     <>
       <p>
-        This backup is from <b>{new Date(backup.At).toLocaleString()}</b>, <When time={backup.At} />
+        This backup is from <b>{moment(backup.At)}</b>, <When time={backup.At} />
         {backup.SizeBytes !== null && `, and has ${bytes(backup.SizeBytes)} of data`}.{" "}
         {inPlace
           ? "What was written since then is no longer in the volume afterwards."
           : `No task is stopped, and ${volume.Name} stays as it is.`}
       </p>
       {DOUBTS[backup.Standing] && <Note tone="warn">{DOUBTS[backup.Standing]}</Note>}
-      {inPlace && <Replacement volume={volume} together="All are restored to the same instant." />}
+      {inPlace && <Replacement volume={volume} together={together} />}
       {inPlace && needsWord(volume) && !hasRole("admin") && (
         <Note tone="bad">
           {volume.Node} does not answer, and only an admin can confirm that it is switched off.
@@ -167,7 +170,7 @@ export function move(volume: Volume): Action<"node"> {
   const [users, others] = [quoted(volume.UsedBy), quoted(companions(volume))];
   const stop =
     users &&
-    ` Then Shoal stops ${users}, sends the last changes, and starts again on the new node.`;
+    ` Then Shoal stops ${users}, sends the last changes, and starts the tasks again on the new node.`;
   return {
     verb: "Move",
     object: volume.Name,
@@ -190,17 +193,22 @@ export const failOver = (volume: Volume): Action<string> => ({
   danger: true,
   fields: { node: nodeField(wholeCopies(volume).map((it) => it.NodeID)), ...confirmations(volume) },
   command: (values) => ["volume", "failover", ...placeFlags(values), argument(volume)],
-  preview: ({ node }) => (
+  preview: ({ node, force }) => (
     <>
       {wholeCopies(volume)
         .filter((it) => !node || node === nodeName(it.NodeID))
         .map(({ NodeID, AsOf }) => (
           <Note tone="bad">
-            The copy on {nodeName(NodeID)} is from {new Date(AsOf!).toLocaleString()},{" "}
-            <When time={AsOf} />. A failover to it loses everything that was written since then.
+            The copy on {nodeName(NodeID)} is from {moment(AsOf!)}, <When time={AsOf} />. A failover
+            to it loses everything that was written since then.
           </Note>
         ))}
-      <Replacement volume={volume} together="All fail over to the same instant." />
+      <Replacement
+        volume={volume}
+        together={
+          force ? "Each takes its newest copy." : "All of them fail over to the same instant."
+        }
+      />
     </>
   ),
   run: (values, report) => start(volume, "failover", values, report),

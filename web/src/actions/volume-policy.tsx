@@ -18,14 +18,21 @@ const ATTEMPTS_MAX = 5;
 /** The dialog stops waiting once a problem has lasted for this long. The cluster goes on trying. */
 const PROBLEM_MS_MAX = 15_000;
 
-/** Edits the settings as they are now, so that all which `edit` leaves alone stay. Returns the volume as it was. */
+const review = async (id: string, body: Policy) =>
+  (await v1("post", "/volumes/{name}/policy/review", { name: id, body })).Warnings;
+
+/**
+ * Edits the settings as they are now, so that all which `edit` leaves alone stay. Returns the volume
+ * as it was, and the leader's warnings.
+ */
 export async function changePolicy({ ID }: Volume, edit: (policy: Policy) => Policy) {
   for (let attempt = 1; ; attempt++) {
     const volume = await readVolume(ID)();
     const body = { Before: volume.Policy, Policy: edit(volume.Policy) };
+    const warnings = await review(ID, body.Policy);
     try {
       await v1("put", "/volumes/{name}/policy", { name: ID, body });
-      return volume;
+      return { before: volume, warnings };
     } catch (error) {
       const isStale = error instanceof ApiError && error.code === "out_of_date";
       if (!isStale || attempt === ATTEMPTS_MAX) throw error;
@@ -35,9 +42,9 @@ export async function changePolicy({ ID }: Volume, edit: (policy: Policy) => Pol
 
 /** The leader's warnings about new settings. What it refuses, it says when they are sent. */
 export function Review({ volume, policy }: { volume: Volume; policy: Policy }) {
-  const load = () => v1("post", "/volumes/{name}/policy/review", { name: volume.ID, body: policy });
+  const load = () => review(volume.ID, policy);
   const { data } = useLoad(volume.ID, load, { on: [JSON.stringify(policy)], noRetry: true });
-  return data?.Warnings.map((text) => (
+  return data?.map((text) => (
     <Note tone="warn">
       <Prose text={sentence(text)} />
     </Note>
@@ -129,7 +136,7 @@ export const setUpCopies = (volume: Volume): Action<keyof CopyValues> => ({
     if (values.size && parseBytes(values.size) === undefined) {
       throw new Error(`\`${values.size}\` is not a size. Write one such as \`500m\` or \`20g\`.`);
     }
-    const before = await changePolicy(volume, (policy) => withCopies(policy, values));
+    const { before } = await changePolicy(volume, (policy) => withCopies(policy, values));
     if (values.count === "0") return `\`${volume.Name}\` has no standby copies any more.`;
     return copiesOutcome(before, report);
   },

@@ -3,6 +3,7 @@
 import { hasRole, toChange, v1, type V1 } from "../api/client";
 import { latency } from "../format";
 import { nodeName } from "../state/objects";
+import { go } from "../state/route";
 import { snapshotId } from "../state/volumes";
 import type { Action, Report } from "../ui/action";
 import {
@@ -131,7 +132,11 @@ export function forgetVolume(volume: Volume): Action {
     text: `Its backups end, and its standby copies are dropped. The data stays on ${nodeName(NodeID)}, ${rest}.`,
     danger: true,
     command: () => ["volume", "rm", "--cluster", argument(volume)],
-    run: () => v1("delete", "/volumes/{name}", { name: ID }),
+    async run() {
+      await v1("delete", "/volumes/{name}", { name: ID });
+      go("volumes");
+      return `The cluster no longer has the volume \`${Name}\`.`;
+    },
   };
 }
 

@@ -14,7 +14,14 @@ import { BackupList, BackupsCard, CopiesCard, ProofsCard } from "../parts/volume
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
 import { href } from "../state/route";
-import { hasLocalData, isHolderLost, stepsOf, volumeState, wholeCopies } from "../state/volumes";
+import {
+  hasLocalData,
+  isHolderLost,
+  lacksData,
+  stepsOf,
+  volumeState,
+  wholeCopies,
+} from "../state/volumes";
 import { Do } from "../ui/action";
 import { Icon } from "../ui/icon";
 import { Card, Facts, Loaded, Missing, Note, Page, Unread } from "../ui/layout";
@@ -73,11 +80,14 @@ function Inspected({ watched }: { watched: Volume }) {
 function Buttons({ volume }: { volume: Volume }) {
   const forget = !volume.UsedBy.length && <Do action={forgetVolume(volume)} />;
   if (!hasLocalData(volume)) return forget;
-  if (isHolderLost(volume) || volume.AwaitsData) {
+  // Only an operation that is stuck in its last step can be replaced by another.
+  if (volume.Operation && volume.Operation.Step !== "activating") return null;
+  if (lacksData(volume)) {
+    const hasCopy = wholeCopies(volume).length > 0;
     return (
       <>
-        {wholeCopies(volume).length > 0 && <Do action={failOver(volume)} primary />}
-        <Do action={reset(volume)} />
+        {hasCopy && <Do action={failOver(volume)} primary />}
+        {!hasCopy && !volume.LastBackup && <Do action={reset(volume)} />}
         {forget}
       </>
     );
@@ -97,10 +107,12 @@ function Buttons({ volume }: { volume: Volume }) {
   );
 }
 
+/** The backups come first when they may be the way out. */
 const Sections = ({ volume }: { volume: Volume }) => (
   <>
     <News volume={volume} />
     {volume.Operation && <Operation volume={volume} operation={volume.Operation} />}
+    {lacksData(volume) && <BackupList volume={volume} />}
     <div class="volume-cards">
       <About volume={volume} />
       {hasLocalData(volume) && (
@@ -111,10 +123,16 @@ const Sections = ({ volume }: { volume: Volume }) => (
         </>
       )}
     </div>
-    {hasLocalData(volume) && <BackupList volume={volume} />}
+    {!lacksData(volume) && <BackupList volume={volume} />}
     <SetAside volume={volume} />
   </>
 );
+
+function wayOut(volume: Volume) {
+  if (wholeCopies(volume).length) return "Then fail over to a standby copy.";
+  if (volume.LastBackup) return "Then restore a backup from the list below.";
+  return "The volume has no copy and no known backup, so you may only be able to reset it, which leaves it empty.";
+}
 
 function News({ volume }: { volume: Volume }) {
   const { Problem, Operation, LastOperation: ended, UnseenFailoverAt } = volume;
@@ -123,8 +141,8 @@ function News({ volume }: { volume: Volume }) {
       {isHolderLost(volume) && hasLocalData(volume) && !Operation && (
         <Note tone="bad">
           The data is on {volume.Node}, which does not answer. If that machine comes back, the tasks
-          go on and nothing is lost. If you can't wait, make sure that it is switched off. Then fail
-          over to a standby copy, or else restore a backup.
+          go on and nothing is lost. If you can't wait, make sure that it is switched off.{" "}
+          {wayOut(volume)}
         </Note>
       )}
       {Problem && (

@@ -5,10 +5,10 @@ import { checkRepository, giveUp, rehearse, toChangeVolume } from "../actions/vo
 import { DOUBTS, failOver, restore } from "../actions/volume-data";
 import { setUpCopies } from "../actions/volume-policy";
 import { v1, type V1 } from "../api/client";
-import { bytes, latency } from "../format";
+import { bytes, latency, moment } from "../format";
 import { useLoad } from "../state/load";
 import { state } from "../state/objects";
-import { isHolderLost, snapshotId, spanText, wholeCopies } from "../state/volumes";
+import { lacksData, snapshotId, spanText, wholeCopies } from "../state/volumes";
 import { canWrite, Do } from "../ui/action";
 import { Card, Empty, Facts, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
@@ -114,8 +114,7 @@ export function copyLines({ Copies, Policy }: Volume, brief = false) {
 export function CopiesCard({ volume }: { volume: Volume }) {
   const policy = volume.Policy.Copies;
   // Once the node is lost, this is the main button of the page.
-  const offersFailover =
-    !isHolderLost(volume) && !volume.AwaitsData && wholeCopies(volume).length > 0;
+  const offersFailover = !lacksData(volume) && wholeCopies(volume).length > 0;
   const aside = (
     <>
       {offersFailover && <Do action={failOver(volume)} />}
@@ -174,7 +173,7 @@ function Listed({ volume }: { volume: Volume }) {
   const backups = useLoad(key, load, { on: [volume.LastBackup?.ID], noRetry: true });
   const time = ({ At, Standing }: V1["ListedBackup"]) => (
     <span class="row" title={DOUBTS[Standing]}>
-      {new Date(At).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" })}
+      {moment(At)}
       {Standing !== "known" && (
         <Badge {...state(Standing === "older" ? "idle" : "warn", STANDINGS[Standing])} />
       )}
@@ -198,7 +197,7 @@ function Listed({ volume }: { volume: Volume }) {
             columns={[
               { title: "Time", cell: time },
               { title: "Age", class: "wide", cell: (it) => <When time={it.At} /> },
-              { title: "Snapshot", class: "wide", cell: snapshot },
+              { title: "Snapshot", cell: snapshot },
               { title: "Made on", class: "wide", cell: (it) => it.Host },
               {
                 title: "Size",

@@ -15,6 +15,9 @@ export const hasLocalData = ({ Shared, Driver, Options }: Volume) =>
 /** Whether the volume's node has stopped answering. A volume from the watch does not say. */
 export const isHolderLost = ({ NodeState }: Volume) => !!NodeState && NodeState !== "ready";
 
+/** Whether the tasks can't get the data, and wait for a failover, a restore or a reset. */
+export const lacksData = (volume: Volume) => isHolderLost(volume) || volume.AwaitsData;
+
 export const wholeCopies = ({ Copies }: Volume) => Copies.filter((it) => it.AsOf);
 
 const DOING = {

@@ -89,7 +89,6 @@ async function changeBackups(ui: Dashboard) {
 }
 
 async function restore(ui: Dashboard, snapshot: string) {
-  await ui.page.evaluate(`location.hash = "#/volumes/vault_data"`);
   const dialog = await ui.ask(`Restore snapshot ${snapshot} of vault_data`);
   await see(dialog, "Shoal stops vault_db.1");
   await ui.judge("volume-restore");
@@ -97,6 +96,25 @@ async function restore(ui: Dashboard, snapshot: string) {
   await dialog.getByRole("button", { name: "Done" }).click();
   await eventually("first\nfirst", rows);
   await see(ui.card("Data that is set aside"), "vault_data.aside-1");
+}
+
+async function restoreBeside(ui: Dashboard, snapshot: string) {
+  const dialog = await ui.ask(`Restore snapshot ${snapshot} of vault_data`);
+  await dialog.getByLabel("Restore it").selectOption("As a new volume, to look at it");
+  await dialog.getByLabel("Name of the new volume").fill("vault_look");
+  await ui.confirm("--as=vault_look");
+  const read = [
+    "run",
+    "--rm",
+    "--network=none",
+    "-v",
+    "vault_look:/old",
+    "busybox",
+    "cat",
+    "/old/rows",
+  ];
+  assert.equal(await shoal(await inspect("vault_look", ".Node"), ...read), "first");
+  assert.equal(await rows(), "second\nsecond");
 }
 
 async function move(ui: Dashboard) {
@@ -140,6 +158,8 @@ export async function volumes(ui: Dashboard) {
   await see(ui.row(snapshot), "Proved");
   await write("second");
   await changeBackups(ui);
+  await ui.page.evaluate(`location.hash = "#/volumes/vault_data"`);
+  await restoreBeside(ui, snapshot);
   await restore(ui, snapshot);
   await move(ui);
   await removeAll();
