@@ -16,8 +16,10 @@ export function Modal({ label, onClose, children }: Props) {
     element?.showModal();
     return () => element?.close();
   }, []);
+  // The event also comes after this dialog was replaced by another, which must stay open.
+  const closed = () => dialog.current?.isConnected && onClose();
   return (
-    <dialog ref={dialog} aria-label={label} onClose={onClose}>
+    <dialog ref={dialog} aria-label={label} onClose={closed}>
       {children}
     </dialog>
   );
