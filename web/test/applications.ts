@@ -2,6 +2,7 @@
 //
 // Each part deploys and removes stacks of its own, so it can run alone: name it as an argument.
 
+import { failover } from "./applications/failover";
 import { logs } from "./applications/logs";
 import { overview } from "./applications/overview";
 import { service } from "./applications/service";
@@ -10,7 +11,8 @@ import { team } from "./applications/team";
 import { volumes } from "./applications/volumes";
 import { Dashboard, test } from "./harness";
 
-const PARTS = { overview, stack, service, volumes, logs, team };
+// The last part switches a worker off.
+const PARTS = { overview, stack, service, volumes, logs, team, failover };
 const chosen = process.argv.slice(2);
 
 await test(async () => {

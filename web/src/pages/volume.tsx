@@ -2,7 +2,7 @@
 
 import { setUpBackups } from "../actions/backup-settings";
 import { pruneVolume } from "../actions/node";
-import { acknowledge, argument, backUp, forgetVolume, giveUp } from "../actions/volume";
+import { argument, backUp, forgetVolume, giveUp } from "../actions/volume";
 import { failOver, goBack, move, reset } from "../actions/volume-data";
 import { setSharing } from "../actions/volume-policy";
 import { ApiError, v1, type V1 } from "../api/client";
@@ -71,6 +71,7 @@ function Inspected({ watched }: { watched: Volume }) {
       state={volume && volumeState(volume)}
       actions={volume && <Buttons volume={volume} />}
     >
+      {volume && <News volume={volume} />}
       <Conditions about={(it) => it.ID === watched.ID} />
       <Loaded from={loading}>{(it) => <Sections volume={it} />}</Loaded>
     </Page>
@@ -110,7 +111,6 @@ function Buttons({ volume }: { volume: Volume }) {
 /** The backups come first when they may be the way out. */
 const Sections = ({ volume }: { volume: Volume }) => (
   <>
-    <News volume={volume} />
     {volume.Operation && <Operation volume={volume} operation={volume.Operation} />}
     {lacksData(volume) && <BackupList volume={volume} />}
     <div class="volume-cards">
@@ -135,7 +135,7 @@ function wayOut(volume: Volume) {
 }
 
 function News({ volume }: { volume: Volume }) {
-  const { Problem, Operation, LastOperation: ended, UnseenFailoverAt } = volume;
+  const { Problem, Operation, LastOperation: ended } = volume;
   return (
     <>
       {isHolderLost(volume) && hasLocalData(volume) && !Operation && (
@@ -154,17 +154,6 @@ function News({ volume }: { volume: Volume }) {
         <Note tone={volume.AwaitsData ? "bad" : "warn"}>
           The {ended.Kind} did not complete <When time={ended.At} />, and the volume{" "}
           {volume.AwaitsData ? "has no data" : "stayed as it was"}: <Prose text={ended.Error} />
-        </Note>
-      )}
-      {UnseenFailoverAt && (
-        <Note tone="warn">
-          <span class="row">
-            <span>
-              The volume failed over <When time={UnseenFailoverAt} />. It lacks what was written
-              after the last copy.
-            </span>
-            <Do action={acknowledge(volume)} />
-          </span>
         </Note>
       )}
     </>
@@ -208,6 +197,7 @@ function userLink(user: string) {
 function About({ volume }: { volume: Volume }) {
   const { UsedBy, Stack, SizeBytes, Policy, LastOperation: ended } = volume;
   const storage = volume.Layout === "btrfs" ? "btrfs, with snapshots" : "A directory";
+  const mayBeConversion = ended?.Kind === "move" && volume.Layout === "btrfs";
   const foreign = "Shared storage, a device or a plugin. Use its own tools for backups and copies.";
   return (
     <Card title="Volume" aside={<Do action={setSharing(volume)} />}>
@@ -224,12 +214,13 @@ function About({ volume }: { volume: Volume }) {
             : volume.Together.map((id) => (
                 <Link to="volumes" name={id} text={cluster.value.volume.get(id)?.Name} />
               )),
-          [`Last ${ended?.Kind}`]: ended && !ended.Error && (
-            <>
-              <When time={ended.At} />
-              {ended.StoppedMs > 0 && `, with a stop of ${latency(ended.StoppedMs)}`}
-            </>
-          ),
+          [`Last ${mayBeConversion ? "move or conversion" : ended?.Kind}`]: ended &&
+            !ended.Error && (
+              <>
+                <When time={ended.At} />
+                {ended.StoppedMs > 0 && `, with a stop of ${latency(ended.StoppedMs)}`}
+              </>
+            ),
           ID: code(volume.ID),
         }}
       />

@@ -52,7 +52,7 @@ async function setUpBackups(ui: Dashboard, repository: string) {
   await ui.visit("Volumes");
   await see(ui.row("vault_data"), "Not backed up");
   await ui.follow("vault_data");
-  const dialog = await ui.ask("Set up backups");
+  const dialog = await ui.ask("Set up the backups of vault_data");
   await dialog.getByLabel("Repository", { exact: true }).fill(`${repository}/no/parent`);
   await dialog.getByLabel("Secret with its password").selectOption("Make a new secret");
   await dialog.getByLabel("Name of the new secret").fill("vault-backup");
