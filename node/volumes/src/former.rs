@@ -25,8 +25,33 @@ async fn settle_all(context: &Context, all: Vec<FormerData>) {
         report.former.retain(|(epoch, _)| all.iter().any(|former_data| former_data.epoch == *epoch))
     });
     // All are handled side by side, so that data which is still in use does not hold up the rest.
-    join_all(all.iter().map(|former| context.insist(move || settle(context, former).boxed())))
-        .await;
+    join_all(all.iter().map(|former| follow(context, former).boxed())).await;
+}
+
+async fn follow(context: &Context, former: &FormerData) {
+    context.insist(move || settle(context, former).boxed()).await;
+    context.insist(move || await_removal(context, former.epoch).boxed()).await;
+}
+
+/// Tells the leader once the user has removed the data that was set aside, so that it is no longer listed.
+async fn await_removal(context: &Context, epoch: u64) -> Result<()> {
+    let mut disk = context.engine.volume_found_changes();
+    while context.engine.volume_find_aside(Stamp { epoch, ..context.stamp }).await?.is_some() {
+        if disk.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+    report_aside(context, epoch, None);
+    Ok(())
+}
+
+/// `name` is the local volume that has the data of `epoch`, if there is any.
+fn report_aside(context: &Context, epoch: u64, name: Option<String>) {
+    context.report(|report| {
+        report.former.retain(|(other, _)| *other != epoch);
+        report.former.push((epoch, name));
+        report.former.sort();
+    });
 }
 
 async fn settle(context: &Context, former: &FormerData) -> Result<()> {
@@ -42,11 +67,7 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
         context.engine.volume_remove(&name, true).await?;
         tracing::info!(volume = name, "removed data of a volume that is no longer needed");
     }
-    context.report(|report| {
-        report.former.retain(|(epoch, _)| *epoch != former.epoch);
-        report.former.push((former.epoch, name));
-        report.former.sort();
-    });
+    report_aside(context, former.epoch, name);
     Ok(())
 }
 

@@ -86,6 +86,10 @@ basics() {
     shoal volume reset data
     soon shoal svc exec db test ! -e /data/files
     is "$(one_line "$files")" describe "$from" data.aside-3
+    # The cluster stops listing data that its user has removed.
+    soon is data.aside-3 volume '{{range .Former}}{{.Name}}{{end}}'
+    on "$from" shoal volume rm data.aside-3
+    soon is '' volume '{{range .Former}}{{.Name}}{{end}}'
 }
 
 crash_holder() { host crash "$from"; }
