@@ -42,18 +42,56 @@ export function deploy(stack: string, draft: Draft, done: () => void): Action<"p
   };
 }
 
-export function rollBackStack(name: string, To: number): Action<"prune"> {
-  const send = (Plan: boolean, prune: string) => {
+/** `hasFailed` says that the deployment of that version has failed. */
+export function rollBackStack(
+  name: string,
+  To: number,
+  hasFailed = false,
+): Action<"prune" | "secrets"> {
+  const send = (Plan: boolean, { prune, secrets }: Record<"prune" | "secrets", string>) => {
     const Options = { Plan, Prune: !!prune, Eager: false, TimeoutMs: null };
-    return v1("post", "/stacks/{name}/rollback", { name, body: { To, Options } });
+    const body = { To, Options, RestoreSecrets: !!secrets };
+    return v1("post", "/stacks/{name}/rollback", { name, body });
   };
+  const warning = hasFailed ? `Version ${To} failed when it was deployed. ` : "";
   return {
     verb: "Roll back",
     object: `${name} to version ${To}`,
     needs: toChange(name),
-    fields: PRUNE,
-    command: ({ prune }) => ["stack", "rollback", `--to=${To}`, prune && "--prune", name],
-    preview: ({ prune }) => <Preview of={prune} load={() => send(true, prune)} />,
-    run: async ({ prune }) => (await send(false, prune)).Warnings.join("\n"),
+    danger: hasFailed,
+    text: `${warning}The services get the images and settings of that version again. The data in volumes stays as it is, and migrations are not undone.`,
+    fields: {
+      ...PRUNE,
+      secrets: { label: "Also give secrets the data of that version", type: "checkbox" },
+    },
+    command: ({ prune, secrets }) => [
+      ...["stack", "rollback", `--to=${To}`],
+      prune && "--prune",
+      secrets && "--restore-secrets",
+      name,
+    ],
+    preview: (values) => <Preview of={JSON.stringify(values)} load={() => send(true, values)} />,
+    run: async (values) => (await send(false, values)).Warnings.join("\n"),
   };
 }
+
+export const promoteStack = (name: string, isFailing = false): Action => ({
+  verb: "Promote",
+  object: name,
+  needs: toChange(name),
+  danger: isFailing,
+  text: isFailing
+    ? "The canary is failing. If you promote it, all visitors get the version that fails."
+    : "All services get the version of the canary, and so do all visitors.",
+  command: () => ["stack", "promote", name],
+  run: () => v1("post", "/stacks/{name}/promote", { name }),
+});
+
+export const abortStack = (name: string): Action => ({
+  verb: "Abort",
+  object: name,
+  needs: toChange(name),
+  text: "The deployment stops, and its services go back to the version before it where that is safe. What a migration has done is not undone.",
+  command: () => ["stack", "abort", name],
+  run: () => v1("post", "/stacks/{name}/abort", { name }),
+});
