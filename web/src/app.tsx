@@ -2,7 +2,7 @@
 
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { hasRole, session, type Session } from "./api/client";
-import { clock, number } from "./format";
+import { clock, counted, number } from "./format";
 import { Finder } from "./parts/finder";
 import { Account, Login, NoGrants } from "./parts/login";
 import { sections } from "./sections";
@@ -60,6 +60,11 @@ function Frame({ session }: { session: Session }) {
             <b>Shoal</b>
             <span title={session.Host}>{session.Context}</span>
           </div>
+          {problems().length > 0 && (
+            <a href={href()}>
+              <Badge tone={problemTone()} label={counted(problems().length, "problem")} />
+            </a>
+          )}
           <button
             class="quiet"
             aria-label="Menu"
@@ -102,9 +107,12 @@ function connection() {
   return isStale() ? state("warn", "no leader") : state("ok", "live");
 }
 
+const problems = () => status.value?.Conditions.filter((it) => it.Severity !== "notice") ?? [];
+
+const problemTone = () => (problems()[0]?.Severity === "critical" ? "bad" : "warn");
+
 function Navigation({ current }: { current: string }) {
-  const problems = status.value?.Conditions.filter((it) => it.Severity !== "notice") ?? [];
-  const tone = problems[0]?.Severity === "critical" ? "bad" : "warn";
+  const count = problems().length;
   return (
     <nav aria-label="Sections">
       {Object.entries(sections()).map(([heading, all]) => [
@@ -115,8 +123,8 @@ function Navigation({ current }: { current: string }) {
               <a href={href(path)} aria-current={path === current && "page"}>
                 <Icon name={link[0]} />
                 {link[1]}
-                {!path && problems.length > 0 && (
-                  <span class={`count ${tone}`}>{number(problems.length)}</span>
+                {!path && count > 0 && (
+                  <span class={`count ${problemTone()}`}>{number(count)}</span>
                 )}
               </a>
             ),

@@ -1,4 +1,5 @@
-// A table that sorts, filters, and draws only its first rows until more are asked for.
+// A table that sorts, filters, and draws only its first rows until more are asked for. On a phone each
+// row wraps instead, so that no name has to break.
 
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
@@ -54,9 +55,17 @@ export function Table<Row>({ rows, keyOf, empty, filter, ...props }: Props<Row>)
       </th>
     );
   };
-  const cell = (row: Row, { title, cell, value, class: kind }: Column<Row>) => (
-    <td class={title ? kind : "buttons"}>{(cell ?? value)?.(row) || (title && <None />)}</td>
-  );
+  const cell = (row: Row, { title, cell, value, class: kind }: Column<Row>) => {
+    const content = (cell ?? value)?.(row);
+    return (
+      <td
+        class={`${title ? (kind ?? "") : "buttons"} ${content ? "" : "blank"}`}
+        data-title={title}
+      >
+        {content || (title && <None />)}
+      </td>
+    );
+  };
   return (
     <>
       {filter && (
@@ -68,7 +77,7 @@ export function Table<Row>({ rows, keyOf, empty, filter, ...props }: Props<Row>)
           </span>
         </div>
       )}
-      <table>
+      <table class="rows">
         <thead>
           <tr>{columns.map(heading)}</tr>
         </thead>

@@ -15,10 +15,24 @@ export const None = () => <span class="muted">–</span>;
 export const Prose = ({ text }: { text: string }) => (
   <span class="prose">
     {printable(text)
-      .split("`")
-      .map((part, index) => (index % 2 ? <code>{part}</code> : part))}
+      .split(/(`[^`]*`[.,:;)]*)/)
+      .map((part, index) => {
+        const [, name, punctuation] = part.split("`");
+        return index % 2 ? (
+          <span class="whole">
+            <code>{name}</code>
+            {punctuation}
+          </span>
+        ) : (
+          part
+        );
+      })}
   </span>
 );
+
+/** A line breaks between these words, and not at a hyphen inside of one. */
+const wholeWords = (text: string) =>
+  text.split(/( +)/).map((part) => (part.trim() ? <span class="whole">{part}</span> : part));
 
 const tick = new Observable(0);
 setInterval(() => document.hidden || tick.set(tick.value + 1), 5000);
@@ -55,7 +69,7 @@ export function Command({ line, elsewhere }: { line: string; elsewhere?: boolean
     <div class="command">
       <code>
         <span class="muted">{prefix}</span>
-        {rest}
+        {wholeWords(rest)}
       </code>
       <button type="button" class="quiet" aria-label="Copy the command" onClick={copy}>
         <Icon name={copied === text ? "check" : "copy"} />
