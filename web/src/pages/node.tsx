@@ -9,22 +9,30 @@ import { Conditions } from "../parts/conditions";
 import { Disk } from "../parts/disk";
 import { Events } from "../parts/events";
 import { nodeLink } from "../parts/links";
-import { NodeLoss } from "../parts/node-loss";
+import { LoadGauge, type Measure, MEASURES, useNodeLoads } from "../parts/node-load";
+import { NodeLoss, NodeLosses } from "../parts/node-loss";
 import { code, resources } from "../parts/settings";
 import { TaskCard } from "../parts/tables";
 import { Usage } from "../parts/usage";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
+import { canDie } from "../state/node-losses";
 import { hasEnded, nodeName, nodeRole, nodeState, state, urgency } from "../state/objects";
 import { href } from "../state/route";
 import { status } from "../state/status";
 import { Do } from "../ui/action";
 import { Card, Facts, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
-import { Table } from "../ui/table";
+import { type Column, Table } from "../ui/table";
 import { Badge, Prose, When } from "../ui/text";
 
 export function Nodes() {
   const { node, tasksByNode } = cluster.use();
+  const loadOf = useNodeLoads();
+  const loadColumn = (measure: Measure): Column<Node> => ({
+    title: measure,
+    value: (it) => Math.round(100 * (loadOf(it, measure) ?? 0)),
+    cell: (it) => <LoadGauge measure={measure} share={loadOf(it, measure)} />,
+  });
   return (
     <Page title="Nodes" actions={<Do action={rebalance()} />}>
       <Conditions about={(it) => it.Kind === "node" || it.Kind === "cluster"} />
@@ -41,6 +49,7 @@ export function Nodes() {
               cell: (it) => <Badge {...nodeState(it)} />,
             },
             { title: "Role", value: nodeRole },
+            ...(seesMachines() ? MEASURES.map(loadColumn) : []),
             { title: "Address", class: "wide", value: (it) => it.Status.Addr },
             { title: "Size", class: "wide", value: (it) => resources(it.Description.Resources) },
             {
@@ -56,6 +65,7 @@ export function Nodes() {
           ]}
         />
       </Card>
+      {hasRole("admin") && <NodeLosses />}
     </Page>
   );
 }
@@ -77,6 +87,7 @@ export function NodePage({ name: id }: { name: string }) {
   const overview = (
     <>
       <Conditions about={(it) => it.ID === id} />
+      {hasRole("admin") && canDie(node) && <NodeLoss node={id} />}
       <TaskCard tasks={tasksByNode.get(id) ?? []} onNode />
       {seesMachines() && <Usage of={{ node: id }} />}
     </>
@@ -99,7 +110,6 @@ export function NodePage({ name: id }: { name: string }) {
           overview,
           disk: hasRole("admin") && <Disk node={id} />,
           mesh: hasRole("admin") && <Mesh node={id} />,
-          risks: hasRole("admin") && Status.State === "ready" && <NodeLoss node={id} />,
           events: <Events about={{ node: id }} />,
           settings: <Settings node={node} />,
         }}

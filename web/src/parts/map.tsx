@@ -2,15 +2,17 @@
 
 import { useState } from "preact/hooks";
 import { seesMachines, type V1 } from "../api/client";
-import type { Node, Task } from "../api/docker";
+import type { Task } from "../api/docker";
 import { counted, number, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
+import { canDie, costs, useNodeLosses } from "../state/node-losses";
 import { hasEnded, nodeName, nodeRole, nodeState } from "../state/objects";
 import { taskName, taskState, urgency } from "../state/objects";
 import { href } from "../state/route";
-import { Badge, Meter } from "../ui/text";
+import { Icon } from "../ui/icon";
+import { Badge, Prose } from "../ui/text";
 import { nodeLink } from "./links";
-import { latest, useUsage } from "./usage";
+import { LoadGauge, MEASURES, useNodeLoads } from "./node-load";
 
 const NODES_MAX = 24;
 /** With more tasks on any node, they become squares without a name. */
@@ -19,7 +21,8 @@ const TASKS_MAX = 48;
 
 export function ClusterMap() {
   const { node, tasksByNode } = cluster.use();
-  const usage = useUsage({ seconds: 60, points: 6 }, seesMachines()).data;
+  const loadOf = useNodeLoads();
+  const losses = useNodeLosses().data;
   const [pointed, setPointed] = useState<string>();
   const live = (id: string) => tasksByNode.get(id)?.filter((it) => !hasEnded(it)) ?? [];
 
@@ -43,8 +46,18 @@ export function ClusterMap() {
             {counted(tasks.length, node.Status.State === "down" ? "lost task" : "task")}
           </p>
           {seesMachines() && (
-            <Load node={node} series={usage?.Parts.find((it) => it.Name === nodeName(node.ID))} />
+            <dl class="load">
+              {MEASURES.map((measure) => (
+                <div>
+                  <dt>{measure}</dt>
+                  <dd>
+                    <LoadGauge measure={measure} share={loadOf(node, measure)} />
+                  </dd>
+                </div>
+              ))}
+            </dl>
           )}
+          {canDie(node) && <Risk node={node.ID} loss={losses?.get(node.ID)} />}
           <Tasks tasks={tasks} named={named} pointed={pointed} />
         </article>
       ))}
@@ -59,26 +72,18 @@ export function ClusterMap() {
   );
 }
 
-function Load({ node, series }: { node: Node; series?: V1["UsageSeries"] }) {
-  const up = node.Status.State === "ready" ? series : undefined;
-  const share = (used = NaN, total = NaN) => used / total;
-  const shares = {
-    CPU: share(latest(up, "MilliCPUs"), (node.Description.Resources?.NanoCPUs ?? NaN) / 1e6),
-    Memory: share(latest(up, "MemoryBytes"), latest(up, "MemoryLimitBytes")),
-    Disk: share(latest(up, "DiskBytes"), latest(up, "DiskTotalBytes")),
-  };
+/** Says in short what the node's death would cost, if the cluster would not recover by itself. */
+function Risk({ node, loss }: { node: string; loss?: V1["NodeLoss"] }) {
+  const worst = loss && costs(loss).find((it) => it.tone === "bad");
   return (
-    <dl class="load">
-      {Object.entries(shares).map(([name, share]) => (
-        <div>
-          <dt>{name}</dt>
-          <dd>
-            <Meter share={share} plain={name === "CPU"} />
-            {Number.isFinite(share) ? `${Math.round(100 * share)}%` : "–"}
-          </dd>
-        </div>
-      ))}
-    </dl>
+    worst && (
+      <a class="risk warn" href={href("nodes", node)}>
+        <Icon name="warn" />
+        <span>
+          <b>If it dies:</b> <Prose text={worst.text} />
+        </span>
+      </a>
+    )
   );
 }
 

@@ -1,71 +1,117 @@
-// What the death of a node would cost.
+// What the death of a node would cost: for one node in full, and for all nodes side by side.
 
-import { v1, type V1 } from "../api/client";
+import { v1 } from "../api/client";
+import type { Node } from "../api/docker";
+import { counted, number, sortedBy } from "../format";
+import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
-import { Card, Loaded, Note } from "../ui/layout";
-import { When } from "../ui/text";
+import { canDie, type Cost, costs, HARMLESS, useNodeLosses } from "../state/node-losses";
+import { nodeName, urgency } from "../state/objects";
+import { href } from "../state/route";
+import { Icon } from "../ui/icon";
+import { Card, Loaded } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Badge, Prose, When } from "../ui/text";
+import { nodeLink } from "./links";
 import { Plan } from "./plan";
 
-function ServiceLoss({ plan }: { plan: V1["ServicePlan"] }) {
-  const has = (step: string) => plan.Tasks.some((it) => it.Step === step);
-  const name = <code>{plan.Name}</code>;
-  if (plan.ServingMin !== 0) {
-    return has("wait") && <Note tone="warn">{name} stays short of replicas.</Note>;
-  }
-  return has("move") ? (
-    <Note tone="warn">{name} loses all replicas until they have started elsewhere.</Note>
-  ) : (
-    <Note tone="bad">{name} loses all replicas, and stays down.</Note>
-  );
-}
+/** The most consequences that a row of the list shows, and that a node's own page shows. */
+const IN_A_ROW_MAX = 4;
+const ON_A_PAGE_MAX = 30;
 
-function VolumeLoss({ volume }: { volume: V1["LostVolume"] }) {
-  const { Name, CopyNode, CopyAsOf, FailoverNode, BackupAt } = volume;
-  const name = <code>{Name}</code>;
-  if (!CopyNode && !BackupAt) {
-    return <Note tone="bad">The volume {name} is lost: it has no copy and no backup.</Note>;
-  }
+function Costs({ all, max, more }: { all: Cost[]; max: number; more?: string }) {
+  const rest = all.length > max && `And ${number(all.length - max)} more`;
   return (
-    <Note tone={FailoverNode ? "ok" : "warn"}>
-      The volume {name} {FailoverNode ? `fails over to ${FailoverNode}` : "waits for you"}.
-      {CopyNode && (
-        <>
-          {" "}
-          Its copy on {CopyNode} is from <When time={CopyAsOf} />.
-        </>
-      )}
-      {BackupAt && (
-        <>
-          {" "}
-          Its last backup is from <When time={BackupAt} />.
-        </>
-      )}
-    </Note>
+    <ul class="costs">
+      {(all.length ? all : [HARMLESS]).slice(0, max).map(({ tone, text, volume }) => (
+        <li class={tone}>
+          <Icon name={tone} />
+          <span>
+            <Prose text={text} />
+            {volume?.CopyNode && (
+              <span class="muted">
+                {" "}
+                Its copy on {volume.CopyNode} was made <When time={volume.CopyAsOf} />.
+              </span>
+            )}
+            {volume?.BackupAt && (
+              <span class="muted">
+                {" "}
+                Its last backup was made <When time={volume.BackupAt} />.
+              </span>
+            )}
+          </span>
+        </li>
+      ))}
+      {rest && <li class="muted">{more ? <a href={more}>{rest}</a> : rest}</li>}
+    </ul>
   );
 }
 
 export function NodeLoss({ node }: { node: string }) {
-  const load = () => v1("get", "/nodes/{name}/what-if", { name: node });
+  const load = (signal: AbortSignal) => v1("get", "/nodes/{name}/what-if", { name: node, signal });
+  const loss = useLoad(node, load, { everyMs: 60_000, noRetry: true });
+  const all = loss.data ? costs(loss.data) : [];
   return (
-    <Card title="If this node dies">
-      <Loaded from={useLoad(node, load, { noRetry: true })}>
-        {({ KeepsQuorum, Managers, ManagersLeft, Services, Volumes }) => (
-          <>
-            <Note tone={KeepsQuorum ? "ok" : "bad"}>
-              {KeepsQuorum ? "The quorum holds" : "The quorum is lost, and no task is replaced"}:{" "}
-              {ManagersLeft} of {Managers} managers are left.
-            </Note>
-            {Services.map((it) => (
-              <ServiceLoss plan={it} />
-            ))}
-            {Volumes.map((it) => (
-              <VolumeLoss volume={it} />
-            ))}
-            <div class="body flow">
-              <Plan plan={{ Services, Warnings: [] }} />
-            </div>
-          </>
+    <Card title="If this node dies" aside={loss.data && <Badge {...(all[0] ?? HARMLESS)} />}>
+      <Loaded from={loss}>
+        {({ Services }) => (
+          <div class="body flow">
+            <Costs all={all} max={ON_A_PAGE_MAX} />
+            {Services.length > 0 && (
+              <details>
+                <summary class="muted">Where its tasks would go</summary>
+                <div class="flow">
+                  <Plan plan={{ Services, Warnings: [] }} />
+                </div>
+              </details>
+            )}
+          </div>
         )}
+      </Loaded>
+    </Card>
+  );
+}
+
+/** The nodes whose death would cost most come first. */
+export function NodeLosses() {
+  const living = sortedBy([...cluster.use().node.values()].filter(canDie), (it) => nodeName(it.ID));
+  return (
+    <Card title="If a node dies">
+      <Loaded from={useNodeLosses()}>
+        {(losses) => {
+          const row = ({ ID }: Node) => {
+            const loss = losses.get(ID);
+            const all = loss && costs(loss);
+            return all ? [{ id: ID, all, worst: all[0] ?? HARMLESS }] : [];
+          };
+          const rows = living.flatMap(row).sort((a, b) => urgency(a.worst) - urgency(b.worst));
+          const unasked = living.length - rows.length;
+          return (
+            <>
+              <Table
+                rows={rows}
+                keyOf={(it) => it.id}
+                columns={[
+                  { title: "Node", cell: (it) => nodeLink(it.id) },
+                  { title: "At worst", cell: (it) => <Badge {...it.worst} /> },
+                  {
+                    title: "What happens",
+                    cell: (it) => (
+                      <Costs all={it.all} max={IN_A_ROW_MAX} more={href("nodes", it.id)} />
+                    ),
+                  },
+                ]}
+              />
+              {unasked > 0 && (
+                <p class="toolbar muted">
+                  This list leaves out {counted(unasked, "node")}. The page of each node shows what
+                  its death would cost.
+                </p>
+              )}
+            </>
+          );
+        }}
       </Loaded>
     </Card>
   );
