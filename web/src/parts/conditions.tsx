@@ -1,69 +1,121 @@
-// What is wrong, each with the command that helps.
+// What is wrong. Each problem has the command that helps, and a button if it has a safe cure.
 
 import { useState } from "preact/hooks";
-import { silence } from "../actions/alert";
-import { may, toChange, type V1 } from "../api/client";
-import { number, sentence } from "../format";
+import { ANY_DEPLOYER, hasRole, may, toChange, type V1 } from "../api/client";
+import { counted, number, sentence } from "../format";
 import { SEVERITY_TONES } from "../state/objects";
-import { href } from "../state/route";
-import { Do } from "../ui/action";
-import { inCluster, isStale, status } from "../state/status";
+import { href, route } from "../state/route";
+import { isStale, status } from "../state/status";
+import { canWrite } from "../ui/action";
 import { Icon } from "../ui/icon";
+import { lazy } from "../ui/lazy";
 import { Command, Prose, When } from "../ui/text";
 
-const FIRST_ROWS = 4;
+type Condition = V1["Condition"];
 
-function address({ Kind, ID, Name }: V1["Subject"]): string {
-  return {
-    cluster: href("nodes"),
-    node: href("nodes", ID),
-    engine: href("nodes", "self"),
-    service: href("services", Name),
-    container: href("containers", ID),
-    volume: href("volumes"),
-    certificate: href("routes"),
-  }[Kind];
+// It brings the actions of nearly all pages with it.
+const Remedies = lazy(() => import("./remedies"), "Remedies");
+
+const FIRST_ROWS = 4;
+/** Notices fill up only this many rows, so that they do not push the rest of the page out of sight. */
+const FIRST_ROWS_WITH_NOTICES = 2;
+
+/** The page with the details of a condition of the whole cluster. */
+function clusterPage(kind: string) {
+  if (/backup|repository|rehearsal/.test(kind)) return "volumes";
+  if (/route|dns|floating/.test(kind)) return "routes";
+  if (kind === "alerts_undelivered" && hasRole("admin")) return "alerts";
+  return kind === "audit_failing" && hasRole("admin") ? "audit" : "nodes";
+}
+
+/** Where to look at a condition, as the text and the address of a link. */
+function details({ Kind, Subject }: Condition): [text: string, address: string] {
+  const { ID, Name } = Subject;
+  switch (Subject.Kind) {
+    case "cluster":
+      return [`Open ${sentence(clusterPage(Kind))}`, href(clusterPage(Kind))];
+    case "node":
+      return ["Open the node", href("nodes", ID)];
+    case "engine":
+      return ["Open the disk", href("nodes", "self")];
+    case "service":
+      return ["crash_loop", "job_failed", "route_failing"].includes(Kind)
+        ? ["Read the log", href("services", Name, "logs")]
+        : ["Open the service", href("services", Name)];
+    case "container":
+      return ["Open the container", href("containers", ID)];
+    case "volume":
+      return ["Open the volume", href("volumes", ID)];
+    case "certificate":
+      return ["Open Routes", href("routes")];
+  }
 }
 
 /** The commands of conditions that only look, and that a viewer may run. */
 const FOR_VIEWERS =
   /^shoal (svc (explain|logs|ps)|(node|route|volume) ls|(cert|volume) inspect|stack wait|usage)\b/;
 
-const isUsable = ({ Command, Subject }: V1["Condition"]) =>
+const isUsable = ({ Command, Subject }: Condition) =>
   !!Command && (FOR_VIEWERS.test(Command) || may(toChange(Subject.Stack)));
 
 /** Shows all conditions, or those whose subject `about` chooses. */
 export function Conditions({ about }: { about?: (subject: V1["Subject"]) => boolean }) {
-  const [limit, setLimit] = useState(FIRST_ROWS);
+  const [wanted, setWanted] = useState(0);
   const all = status.use()?.Conditions.filter((it) => !about || about(it.Subject)) ?? [];
   if (!all.length) return null;
+  const problems = all.filter((it) => it.Severity !== "notice").length;
+  const limit = Math.max(wanted, FIRST_ROWS_WITH_NOTICES, Math.min(problems, FIRST_ROWS));
+  const hidden = all.length - limit;
   return (
     <section class="card conditions" aria-label="Conditions">
       <ul>
         {all.slice(0, limit).map((it) => (
-          <li key={it.Key} class={SEVERITY_TONES[it.Severity]}>
-            <Icon name={SEVERITY_TONES[it.Severity]} />
-            <div>
-              <div class="row">
-                <a href={address(it.Subject)}>{sentence(it.Kind.replaceAll("_", " "))}</a>
-                <span class="muted">
-                  {it.Severity} · began <When time={it.Since} />
-                </span>
-              </div>
-              <Prose text={sentence(it.Quote ? `${it.Reason}: ${it.Quote}` : it.Reason)} />
-            </div>
-            <div class="remedy">
-              {isUsable(it) && <Command line={it.Command} />}
-              {inCluster() && !isStale() && it.Severity !== "notice" && <Do action={silence(it)} />}
-            </div>
-          </li>
+          <Row key={it.Key} condition={it} />
         ))}
       </ul>
-      {all.length > limit && (
-        <button class="more" onClick={() => setLimit(5 * limit)}>
-          Show more of the other {number(all.length - limit)}
+      {hidden > 0 && (
+        <button class="more" onClick={() => setWanted(5 * Math.max(limit, FIRST_ROWS))}>
+          {problems > limit
+            ? `Show more of the other ${number(hidden)}`
+            : `Show ${counted(hidden, problems < limit ? "more notice" : "notice")}`}
         </button>
       )}
     </section>
+  );
+}
+
+function Row({ condition }: { condition: Condition }) {
+  const { Kind, Severity, Since, Reason, Quote, Meaning } = condition;
+  const [text, address] = details(condition);
+  const isHere = href(...route.use()) === address;
+  return (
+    <li class={SEVERITY_TONES[Severity]}>
+      <Icon name={SEVERITY_TONES[Severity]} />
+      <div>
+        <div class="row">
+          <strong>{sentence(Kind.replaceAll("_", " "))}</strong>
+          <span class="muted">
+            {Severity} · began <When time={Since} />
+          </span>
+        </div>
+        <Prose text={sentence(Quote ? `${Reason}: ${Quote}` : Reason)} />
+        {Meaning && (
+          <p class="muted">
+            <Prose text={Meaning} />
+          </p>
+        )}
+      </div>
+      <div class="remedy">
+        <div class="row">
+          {!isHere && (
+            <a class="details" href={address}>
+              {text}
+            </a>
+          )}
+          {canWrite(ANY_DEPLOYER) && !isStale() && <Remedies condition={condition} />}
+        </div>
+        {isUsable(condition) && <Command line={condition.Command} />}
+      </div>
+    </li>
   );
 }
