@@ -66,7 +66,7 @@ const forAdmins = (sections: Section[]) =>
 
 const CLUSTER: Record<string, Section[]> = {
   "": [OVERVIEW, EVENTS],
-  Workloads: watching([
+  Applications: watching([
     { path: "stacks", link: ["stacks", "Stacks"], list: Stacks, one: StackPage },
     { path: "new-stack", list: NewStack, needs: ANY_DEPLOYER },
     { path: "services", link: ["services", "Services"], list: Services, one: ServicePage },

@@ -1,0 +1,203 @@
+// One application on the overview: its addresses, its requests, its last release and its backup.
+
+import type { ComponentChildren as Children } from "preact";
+import type { V1 } from "../api/client";
+import type { Service } from "../api/docker";
+import { counted, imageName, latency, number, printable, sentence } from "../format";
+import { type Application, type Proof, weakestBackup } from "../state/applications";
+import { SEVERITY_TONES, type State, type Tone } from "../state/objects";
+import { href } from "../state/route";
+import { sumTraffic } from "../state/routes";
+import { Icon } from "../ui/icon";
+import { Sparkline } from "../ui/sparkline";
+import { Badge, Prose, When } from "../ui/text";
+import { ErrorShare, RouteLink } from "./route-link";
+
+const ADDRESSES_MAX = 3;
+
+interface Props {
+  app: Application;
+  state: State;
+  /** The requests of all routes in the last hour. */
+  traffic?: V1["RouteTraffic"];
+}
+
+export function ApplicationCard({ app, state, traffic }: Props) {
+  const { kind, name, summary, problems } = app;
+  const [problem] = problems;
+  return (
+    <section class={`card application ${state.tone}`} aria-label={`Application ${name}`}>
+      <header>
+        <h3>
+          <Icon name={`${kind}s`} />
+          <a href={href(`${kind}s`, name)}>{name}</a>
+        </h3>
+        <Badge {...state} />
+      </header>
+      <Addresses app={app} />
+      {problem && (
+        <p class={`trouble ${SEVERITY_TONES[problem.Severity]}`}>
+          <Prose text={sentence(problem.Reason)} />
+          {problems.length > 1 && ` (and ${counted(problems.length - 1, "more problem")})`}
+        </p>
+      )}
+      {app.routes.length > 0 && <Requests app={app} traffic={traffic} />}
+      <dl>
+        <Fact name="Release">
+          {summary ? <Release {...summary.Current} /> : <LastChange services={app.services} />}
+        </Fact>
+        <Backup app={app} />
+        {summary?.ExpiresAt && !summary.Removing && (
+          <Fact name="Preview">
+            Removed with its data <When time={summary.ExpiresAt} />
+          </Fact>
+        )}
+      </dl>
+    </section>
+  );
+}
+
+const Fact = ({ name, children }: { name: string; children: Children }) => (
+  <div>
+    <dt>{name}</dt>
+    <dd>{children}</dd>
+  </div>
+);
+
+function Addresses({ app: { routes, services } }: { app: Application }) {
+  const ports = services.flatMap((it) => it.Endpoint.Ports ?? []).filter((it) => it.PublishedPort);
+  const all = [
+    ...routes.map((route) => <RouteLink route={route} />),
+    ...ports.map((it) => <span>{`Port ${it.PublishedPort}/${it.Protocol}`}</span>),
+  ];
+  return (
+    <p class="addresses">
+      {all.slice(0, ADDRESSES_MAX)}
+      {all.length > ADDRESSES_MAX && (
+        <span class="muted">and {number(all.length - ADDRESSES_MAX)} more</span>
+      )}
+      {!all.length && <span class="muted">No public address</span>}
+    </p>
+  );
+}
+
+function Requests({ app, traffic }: Omit<Props, "state">) {
+  const names = new Set(app.services.map((it) => it.Spec.Name));
+  const sum = sumTraffic(traffic, (it) => names.has(it.Service));
+  if (!sum.requests) {
+    return (
+      <p class="requests muted">
+        {!traffic && "The requests are not known yet."}
+        {traffic?.Truncated && "It is not among the busiest. Its page shows its requests."}
+        {traffic?.Truncated === false && "No requests in the last hour."}
+      </p>
+    );
+  }
+  // In a truncated answer, the quieter routes of the application may be missing.
+  const isComplete = !traffic?.Truncated && !traffic?.SilentNodes.length;
+  return (
+    <div class="requests">
+      <p>
+        <span>
+          {!isComplete && "At least "}
+          <b>{number(sum.requests)}</b> {sum.requests === 1 ? "request" : "requests"} in the last
+          hour
+        </span>
+        <span>
+          <b>
+            <ErrorShare of={sum} />
+          </b>{" "}
+          errors
+        </span>
+        {sum.p95Ms !== undefined && (
+          <span title="95 % of the requests took at most this long.">
+            <b>{latency(sum.p95Ms)}</b> p95
+          </span>
+        )}
+      </p>
+      <Sparkline values={sum.steps.requests} marked={sum.steps.errors} />
+    </div>
+  );
+}
+
+function Release(version: V1["StackVersion"]) {
+  const { Version, State, RolledBack, Restores, Author, CreatedAt, Release } = version;
+  const failure = RolledBack ? "Rolled back" : State === "failed" && "Failed";
+  return (
+    <>
+      <p class="message" title={printable(Release.Message)}>
+        {failure && <b class="verdict warn">{failure}: </b>}
+        {printable(Release.Message) || `Version ${Version}`}
+      </p>
+      <p class="muted details">
+        {Release.Commit && (
+          <code>{printable(Release.Commit).slice(0, 7) + (Release.Dirty ? "-dirty" : "")}</code>
+        )}
+        {Restores && <span>back to version {Restores}</span>}
+        {Author && <span>{printable(Author)}</span>}
+        <When time={CreatedAt} />
+      </p>
+    </>
+  );
+}
+
+/** Without the versions of a stack, the service that was changed last stands for the release. */
+function LastChange({ services }: { services: Service[] }) {
+  const changedAt = (it: Service) => it.UpdateStatus?.StartedAt ?? it.CreatedAt;
+  const [last] = services.toSorted((a, b) => Date.parse(changedAt(b)) - Date.parse(changedAt(a)));
+  const image = last && printable(imageName(last.Spec.TaskTemplate.ContainerSpec.Image));
+  return (
+    <>
+      <p class="message" title={image}>
+        {image}
+      </p>
+      <p class="muted details">
+        <When time={last && changedAt(last)} />
+      </p>
+    </>
+  );
+}
+
+const PROOF_TONES: Record<Proof, Tone> = {
+  "no backup": "warn",
+  "backup failed": "bad",
+  "no backup yet": "warn",
+  "proof failed": "bad",
+  "never proved": "warn",
+  proved: "ok",
+  "turned off": "idle",
+};
+
+function Backup({ app }: { app: Application }) {
+  const weakest = weakestBackup(app);
+  if (!weakest) {
+    return (
+      <Fact name="Backup">
+        <span class="muted">
+          {app.volumes.length ? "Its data is stored elsewhere" : "No volumes"}
+        </span>
+      </Fact>
+    );
+  }
+  const { volume, proof, among } = weakest;
+  // A proof that is overdue has a condition, and is then no reason for green.
+  const isDoubted = proof === "proved" && app.problems.some((it) => it.Subject.Kind === "volume");
+  return (
+    <Fact name="Backup">
+      <p class={`verdict ${isDoubted ? "warn" : PROOF_TONES[proof]}`}>
+        {sentence(proof)} {proof === "proved" && <When time={volume.LastRehearsal?.At} />}
+      </p>
+      <p class="muted details">
+        <span>
+          <a href={href("volumes", volume.ID)}>{volume.Name}</a>
+          {among > 1 && `, the worst of ${among} volumes`}
+        </span>
+        {volume.LastBackup && (
+          <span>
+            backed up <When time={volume.LastBackup.At} />
+          </span>
+        )}
+      </p>
+    </Fact>
+  );
+}

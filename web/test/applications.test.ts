@@ -1,0 +1,103 @@
+// How objects become applications, and what is said of those.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { V1 } from "../src/api/client";
+import type { Service } from "../src/api/docker";
+import { applications, applicationState, type Sources } from "../src/state/applications";
+import { weakestBackup } from "../src/state/applications";
+import type { Route } from "../src/state/routes";
+
+type Volume = V1["Volume"];
+
+const service = (name: string, { stack = "shop", mounts = [] as string[], up = 1, of = 1 } = {}) =>
+  ({
+    ID: name,
+    Spec: {
+      Name: name,
+      Labels: stack ? { "com.docker.stack.namespace": stack } : {},
+      Mode: { Replicated: { Replicas: of } },
+      TaskTemplate: { ContainerSpec: { Mounts: mounts.map((Source) => ({ Source })) } },
+    },
+    ServiceStatus: { RunningTasks: up, DesiredTasks: of },
+  }) as Service;
+
+const volume = (name: string, rest: object = {}) =>
+  ({
+    ...{ ID: name, Name: name, Driver: "local", Options: {}, BoundSlots: [] },
+    ...{ Policy: {}, Declared: {}, ...rest },
+  }) as unknown as Volume;
+
+const route = (State: string) =>
+  ({ Name: "shop.test", ServiceID: "web", State, Spec: {}, Problems: [] }) as unknown as Route;
+
+const condition = (Kind: string, ID: string, Severity = "critical") =>
+  ({
+    Kind,
+    Severity,
+    Subject: { Kind: ID === "cluster" ? ID : "service", ID },
+  }) as V1["Condition"];
+
+const web = service("web");
+const db = (counts = {}) => service("db", { mounts: ["data"], ...counts });
+
+const group = (changes: Partial<Sources>) =>
+  applications({
+    ...{ services: [web, db()], volumes: [volume("data")], routes: [route("serving")] },
+    ...{ stacks: [], conditions: [], ...changes },
+  });
+
+await test("a stack is one application, and so is each service without a stack", () => {
+  const loners = [service("shop", { stack: "" }), service("cache", { stack: "" })];
+  assert.deepEqual(
+    group({ services: [web, db(), ...loners] }).map((it) => `${it.kind} ${it.name}`),
+    ["stack shop", "service shop", "service cache"],
+  );
+});
+
+await test("an application is green only while visitors are served and its database runs", () => {
+  const dead = [condition("replicas_missing", "db")];
+  const cases: [Partial<Sources>, string][] = [
+    [{}, "ok Online"],
+    [{ routes: [] }, "ok Running"],
+    [{ conditions: [condition("not_backed_up", "data", "notice")] }, "ok Online"],
+    [{ conditions: [condition("crash_loop", "of another stack")] }, "ok Online"],
+    [{ conditions: [condition("backup_late", "data", "warning")] }, "warn Needs a look"],
+    [{ routes: [route("down")] }, "bad Down"],
+    [{ routes: [route("failing")] }, "bad Down"],
+    [{ routes: [route("stopped")] }, "bad Down"],
+    [{ routes: [route("impaired")] }, "warn Degraded"],
+    [{ routes: [route("down"), route("serving")] }, "bad Partly down"],
+    [{ services: [web, db({ up: 0 })] }, "busy Starting"],
+    [{ services: [web, db({ up: 0 })], conditions: dead }, "bad Partly down"],
+    [{ services: [web, db({ up: 0, of: 0 })] }, "warn Partly stopped"],
+    [{ services: [db({ up: 0, of: 0 })] }, "idle Stopped"],
+    [{ conditions: [condition("route_ports_closed", "cluster")] }, "bad Unreachable"],
+  ];
+  for (const [changes, expected] of cases) {
+    const { tone, label } = applicationState(group(changes)[0]!);
+    assert.equal(`${tone} ${label}`, expected, JSON.stringify(changes));
+  }
+});
+
+await test("the backup of an application is that of its worst volume", () => {
+  const backedUp = { Policy: { Backup: {} }, LastBackup: {} };
+  const proved = (At: string) => ({ ...backedUp, LastRehearsal: { At } });
+  const bestFirst: [string, object][] = [
+    ["turned off", { Declared: { Off: ["backups"] } }],
+    ["proved", proved("2030-01-02T00:00:00Z")],
+    ["proved", proved("2030-01-01T00:00:00Z")],
+    ["never proved", backedUp],
+    ["proof failed", { ...proved("2030-01-03T00:00:00Z"), FailedRehearsal: {} }],
+    ["no backup yet", { Policy: { Backup: {} } }],
+    ["backup failed", { ...proved("2030-01-03T00:00:00Z"), FailedBackup: {} }],
+    ["no backup", {}],
+  ];
+  const volumes = [volume("elsewhere", { Shared: true })];
+  for (const [index, [expected, fields]] of bestFirst.entries()) {
+    volumes.push(volume(`data${index}`, fields));
+    const services = [service("db", { mounts: volumes.map((it) => it.Name) })];
+    const weakest = weakestBackup(group({ services, volumes })[0]!);
+    assert.deepEqual([weakest?.proof, weakest?.volume.Name], [expected, `data${index}`]);
+  }
+});
