@@ -32,6 +32,7 @@ const OBJECTS: &str = r#"
     shoal cert config --directory https://127.0.0.1:1/hunter2
     shoal svc update -d --route-add web.example.com:80 web
     shoal svc create -d --name job --mode replicated-job --restart-condition none busybox /hunter2
+    printf '# hunter2\nservices: {idle: {image: busybox, deploy: {replicas: 0}}}' | shoal stack deploy -d --resolve-image never -c - web
     quoted() { shoal status -a -f '{{range .Conditions}}{{.Kind}} {{.Quote}}{{println}}{{end}}' | grep -q "^$1 .*hunter2"; }
     for kind in backup_late job_failed replicas_missing certificate_not_renewed; do soon quoted $kind; done
     failed() { docker service ps --no-trunc broken | grep -q hunter2; }
@@ -77,6 +78,8 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
         for path in expected.split_whitespace() {
             assert!(redacted.contains(format!("GET {path}").as_str()), "{path}: {redacted:?}");
         }
+        let file = request_at(&admin, "GET /shoal/v1/stacks/web/content?version=1", "").1;
+        assert!(has_secret(&file), "the stored file lacks its comment: {file}");
         let guess =
             r#"GET /events?since=1&until=0s&filters={"event":["exec_start:%20echo%20hunter2"]}"#;
         assert!(has_secret(&request_at(&admin, guess, "").1));

@@ -169,7 +169,7 @@ async function editAStack(ui: Dashboard) {
   assert.equal(await replicas("shop_queue"), "5/5");
   await ui.confirm("stack deploy -c compose.yaml shop");
   await eventually("7/7", () => replicas("shop_queue"));
-  await ui.follow("Versions");
+  await ui.follow("Releases");
   await see(ui.card("Version 2").locator(".removed"), "replicas: 5");
   await ui.act("Roll back shop to version 1", "stack rollback --to=1 shop");
   await eventually("5/5", () => replicas("shop_queue"));

@@ -106,8 +106,32 @@ async function deployer(ui: Dashboard) {
   await see(ui.page.locator(".xterm"), "/ #");
   await ui.page.keyboard.type("echo $KEY\n");
   await see(ui.page.locator(".xterm"), "hunter2");
+  await lockedStack(ui);
   await shoal("manager1", "user", "rm", "dan");
   await loginScreen(ui);
+}
+
+/** An admin gives the shop a path of the nodes, which a deployer may not do. */
+async function lockedStack(ui: Dashboard) {
+  await ui.visit("Services", "shop_web");
+  const changes = ui.page.locator("main button.action");
+  await changes.first().waitFor();
+  const flags = ["--name=shop_agent", "--replicas=0", "--mount=type=bind,source=/etc,target=/host"];
+  const label = "--label=com.docker.stack.namespace=shop";
+  await shoal(
+    "manager1",
+    "service",
+    "create",
+    "-d",
+    "--no-resolve-image",
+    ...flags,
+    label,
+    "busybox",
+  );
+  await eventually(0, () => changes.count());
+  await ui.visit("Stacks", "shop");
+  await see(ui.page, "Only admins can change this stack now");
+  await see(ui.page, "shoal stack allow shop --bind /etc");
 }
 
 await test(async () => {

@@ -14,6 +14,8 @@ export interface Session {
   Command: string;
   /** Who the daemon takes this browser for. */
   caller?: V1["Whoami"];
+  /** The stacks of a deployer that only admins can change now. */
+  locks?: V1["LockedStack"][];
 }
 
 /** Whether a manager serves the page on the access port. Otherwise `shoal ui` does, on loopback. */
@@ -47,8 +49,16 @@ export const ANY_DEPLOYER: Right = { deployerOf: "" };
 export const toChange = (stack: string | null | undefined): Right =>
   stack ? { deployerOf: stack } : "admin";
 
+/** Why the caller can't change a stack although it is a deployer there, if that is so. */
+export const lockOf = (stack: string) =>
+  typeof session.value === "object"
+    ? session.value.locks?.find((it) => it.Name === stack)?.Reason
+    : undefined;
+
 export const may = (right: Right) =>
-  right === "admin" ? hasRole("admin") : hasRole("deployer", right.deployerOf);
+  right === "admin"
+    ? hasRole("admin")
+    : hasRole("deployer", right.deployerOf) && !lockOf(right.deployerOf);
 
 /** A command for a hint, unless the caller would be refused it. */
 export const ifAllowed = (right: Right, command: string) => (may(right) ? command : undefined);

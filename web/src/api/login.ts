@@ -3,6 +3,7 @@
 // The access port answers the routes below /shoal/v1/login/ itself, because they need no token.
 
 import { ApiError, onPort, request, session, type Session, type V1 } from "./client";
+import { followLocks } from "./locks";
 import { Observable } from "../state/observable";
 
 /** Why the last attempt to log in has failed. */
@@ -17,6 +18,7 @@ export async function logIn() {
   try {
     const [server, caller] = await Promise.all([request<Session>("GET", "/ui/session"), whoami()]);
     session.set({ ...server, Context: onPort ? location.hostname : server.Context, caller });
+    void followLocks();
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 401)) fail(error);
     session.set("refused");

@@ -43,6 +43,17 @@ export function File({ stack, version }: { stack: string; version: V1["StackVers
         </>
       }
     >
+      <p class="body muted">
+        This is the file of version {version.Version}, with its variables filled in and without the
+        data of secrets. If you deploy a change here, make it in your own file too, or the next
+        deployment from there undoes it.
+      </p>
+      {(version.RolledBack || version.State === "failed") && (
+        <Note tone="warn">
+          The deployment of this version did not complete, so the services may run an earlier one.
+          If you deploy this file, you try its changes again.
+        </Note>
+      )}
       {draft.follows !== version.DeploymentID && (
         <Note tone="warn">
           The stack was deployed again while you were editing. Copy your changes, and discard this
@@ -80,7 +91,7 @@ export function NewStack() {
   const review = name && may(toChange(name)) && (
     <Do action={deploy(name, draft, done)} text="Review and deploy" primary />
   );
-  const obstacle = name ? "You are no deployer of a stack with this name." : "It needs a name.";
+  const obstacle = name ? "You may not deploy a stack with this name." : "It needs a name.";
   return (
     <Page title="New stack" parents={{ Stacks: href("stacks") }}>
       <label class="field">

@@ -2,36 +2,52 @@
 // managers keep.
 
 import type { ComponentChildren } from "preact";
-import { rollBackStack } from "../actions/stack";
-import { ANY_DEPLOYER, ApiError, hasRole, ifAllowed, v1, type V1 } from "../api/client";
-import type { Service } from "../api/docker";
-import { counted, sortedBy } from "../format";
+import { ANY_DEPLOYER, ApiError, hasRole, ifAllowed, lockOf, toChange } from "../api/client";
+import { v1, type V1 } from "../api/client";
+import { counted, printable, sentence, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
 import { Link } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
-import { revisionOf } from "../state/progress";
-import { ServiceTable } from "../parts/tables";
+import { RouteLink } from "../parts/route-link";
+import { StackDeployment } from "../parts/stack-deployment";
+import { StackPicture } from "../parts/stack-picture";
+import { TrafficCard } from "../parts/traffic";
 import { Usage } from "../parts/usage";
-import { Version } from "../parts/version";
-import { cluster, groupBy } from "../state/cluster";
-import { useLoad } from "../state/load";
-import { serviceState, stackOf, state, tasksOf, urgency } from "../state/objects";
+import { type Application, applications, applicationState } from "../state/applications";
+import { cluster } from "../state/cluster";
+import { type Loading, useLoad } from "../state/load";
+import { stackOf, tasksOf, urgency } from "../state/objects";
+import { revisionOf } from "../state/progress";
+import { releaseState, shortCommit } from "../state/releases";
 import { href } from "../state/route";
-import { canWrite, Do } from "../ui/action";
-import { FileDiff } from "../ui/code";
-import { Card, Empty, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
+import { useRoutes, useTraffic } from "../state/routes";
+import { useStacks } from "../state/stacks";
+import { status as clusterStatus } from "../state/status";
+import { canWrite } from "../ui/action";
+import { Card, Empty, Loaded, Missing, Note, Page, Skeleton, Tabs, Unread } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Prose, When } from "../ui/text";
 import { RouteCard } from "./routes";
-import { File, readContent } from "./stack-file";
+import { File } from "./stack-file";
+import { Releases } from "./stack-releases";
 
-const byStack = () => groupBy(cluster.use().service.values(), (it) => stackOf(it) ?? "");
+const ADDRESSES_MAX = 2;
 
-const worst = (services: Service[]) =>
-  services.map(serviceState).sort((a, b) => urgency(a) - urgency(b))[0] ?? state("idle", "empty");
+/** The stacks among the cluster's applications. `stacks` has the newest versions that are known. */
+function useStackApplications(stacks: V1["StackSummary"][]) {
+  const { service, volume } = cluster.use();
+  const all = applications({
+    services: service.values(),
+    volumes: volume.values(),
+    routes: useRoutes().data ?? [],
+    stacks,
+    conditions: clusterStatus.use()?.Conditions ?? [],
+  });
+  return all.filter((it) => it.kind === "stack");
+}
 
-const Expiry = ({ of }: { of: V1["Preview"] }) => (
+const Expiry = ({ of }: { of: V1["StackSummary"] }) => (
   <span class="muted">
     {" · preview, "}
     {of.Removing ? (
@@ -55,14 +71,63 @@ function PreviewNote({ status }: { status: V1["StackStatus"] }) {
   );
 }
 
+function LockNote({ stack }: { stack: string }) {
+  const reason = lockOf(stack);
+  return (
+    reason && (
+      <Note tone="idle">
+        <b>Only admins can change this stack now,</b> because it has a setting that deployers may
+        not make. <Prose text={sentence(reason)} />
+      </Note>
+    )
+  );
+}
+
+const nameCell = ({ name, summary }: Application) => (
+  <>
+    <Link to="stacks" name={name} />
+    {summary?.ExpiresAt && <Expiry of={summary} />}
+    {lockOf(name) && <span class="muted"> · locked</span>}
+  </>
+);
+
+const addressCell = ({ routes }: Application) =>
+  routes.length > 0 && (
+    <span class="row">
+      {routes.slice(0, ADDRESSES_MAX).map((route) => (
+        <RouteLink route={route} />
+      ))}
+      {routes.length > ADDRESSES_MAX && (
+        <span class="muted">and {routes.length - ADDRESSES_MAX} more</span>
+      )}
+    </span>
+  );
+
+function releaseCell({ name, summary }: Application) {
+  if (!summary) return null;
+  const { Current, Canary } = summary;
+  return (
+    <>
+      <span class="row">
+        <a href={href("stacks", name, "releases")}>Version {Current.Version}</a>
+        {Current.State !== "completed" && <Badge {...releaseState(Current, Canary)} />}
+        <span class="muted">
+          <When time={Current.CreatedAt} />
+        </span>
+      </span>
+      {(Current.Release.Commit || Current.Release.Message) && (
+        <p class="muted">
+          <code>{shortCommit(Current.Release)}</code> {printable(Current.Release.Message)}
+        </p>
+      )}
+    </>
+  );
+}
+
 export function Stacks() {
-  const loaded = useLoad("previews", () => v1("get", "/previews"), { everyMs: 5000 });
-  const previews = new Map(loaded.data?.map((it) => [it.Name, it]));
-  // A preview without services may still have volumes.
-  const empty = [...previews.keys()].map((name): [string, Service[]] => [name, []]);
-  const stacks = [...new Map([...empty, ...byStack()])].filter(([name]) => name);
-  const changed = (services: Service[]) =>
-    Math.max(0, ...services.map((it) => Date.parse(it.UpdatedAt))) / 1000;
+  const loaded = useStacks();
+  const traffic = useTraffic().data;
+  const stacks = useStackApplications(loaded.data ?? []);
   const create = canWrite(ANY_DEPLOYER) && (
     <a class="button primary" href={href("new-stack")}>
       New stack
@@ -70,10 +135,11 @@ export function Stacks() {
   );
   return (
     <Page title="Stacks" actions={create}>
+      <Unread error={loaded.error} />
       <Card>
         <Table
-          rows={sortedBy(stacks, ([name]) => name)}
-          keyOf={([name]) => name}
+          rows={sortedBy(stacks, (it) => it.name)}
+          keyOf={(it) => it.name}
           filter="Filter stacks"
           empty={{
             icon: "stacks",
@@ -82,27 +148,22 @@ export function Stacks() {
             command: ifAllowed(ANY_DEPLOYER, "shoal deploy"),
           }}
           columns={[
-            {
-              title: "Name",
-              value: ([name]) => name,
-              cell: ([name]) => (
-                <>
-                  <Link to="stacks" name={name} />
-                  {previews.has(name) && <Expiry of={previews.get(name)!} />}
-                </>
-              ),
-            },
+            { title: "Name", value: (it) => it.name, cell: nameCell },
             {
               title: "State",
-              value: ([, all]) => urgency(worst(all)),
-              cell: ([, all]) => <Badge {...worst(all)} />,
+              value: (it) => urgency(applicationState(it, traffic)),
+              cell: (it) => <Badge {...applicationState(it, traffic)} />,
             },
-            { title: "Services", value: ([, all]) => all.length },
             {
-              title: "Changed",
-              class: "wide",
-              value: ([, all]) => changed(all),
-              cell: ([, all]) => <When time={changed(all)} />,
+              title: "Addresses",
+              value: (it) => it.routes.map((route) => route.Name).join(" "),
+              cell: addressCell,
+            },
+            { title: "Services", class: "number", value: (it) => it.services.length },
+            {
+              title: "Last release",
+              value: (it) => Date.parse(it.summary?.Current.CreatedAt ?? "") || 0,
+              cell: releaseCell,
             },
           ]}
         />
@@ -119,49 +180,80 @@ const readStatus = (name: string) =>
   });
 
 export function StackPage({ name }: { name: string }) {
-  const services = byStack().get(name) ?? [];
-  const revision = services.reduce((sum, it) => sum + revisionOf(it), 0);
+  const own = [...cluster.use().service.values()].filter((it) => stackOf(it) === name);
+  const revision = own.reduce((sum, it) => sum + revisionOf(it), 0);
   const status = useLoad(name, () => readStatus(name), { on: [revision], everyMs: 2000 });
-  if (!services.length && status.data === null) return <Missing kind="stack" name={name} />;
   const current = status.data?.Versions.at(-1);
-  // A file holds the environments, which viewers do not see.
-  const seesFiles = hasRole("deployer", name);
-  const withVersions = (show: (all: V1["StackVersion"][]) => ComponentChildren) => (
-    <Loaded from={status}>{(it) => (it ? show(it.Versions) : <Unversioned />)}</Loaded>
+  const summaries = current ? [{ ...status.data, Name: name, Current: current }] : [];
+  const app = useStackApplications(summaries).find((it) => it.name === name);
+  const traffic = useTraffic().data;
+  if (!own.length && status.data === null) return <Missing kind="stack" name={name} />;
+  const withStatus = (show: (status: V1["StackStatus"]) => ComponentChildren) => (
+    <Loaded from={status}>{(it) => (it ? show(it) : <Unversioned />)}</Loaded>
   );
-  const overview = (
-    <>
-      {status.data && <PreviewNote status={status.data} />}
-      <Conditions about={(it) => it.Stack === name} />
-      {status.data && current?.State !== "completed" && <Deployment status={status.data} />}
-      {services.length > 0 && (
-        <Card title="Services">
-          <ServiceTable services={services} />
-        </Card>
-      )}
-      <RouteCard services={services} />
-      <Usage of={{ stack: name }} />
-    </>
+  const summary = (
+    <span class="row">
+      {app && addressCell(app)}
+      {counted(own.length, "service")}
+      {current && ` · version ${current.Version}`}
+    </span>
   );
   return (
     <Page
       title={name}
       parents={{ Stacks: href("stacks") }}
-      state={worst(services)}
-      summary={
-        counted(services.length, "service") + (current ? ` · version ${current.Version}` : "")
-      }
+      state={app && applicationState(app, traffic)}
+      summary={summary}
     >
+      <LockNote stack={name} />
       <Tabs
         tabs={{
-          overview,
-          file: seesFiles && withVersions((all) => <File stack={name} version={all.at(-1)!} />),
-          versions: seesFiles && withVersions((all) => <Versions stack={name} versions={all} />),
-          logs: <TaskLogs of="stacks" name={name} tasks={services.flatMap(tasksOf)} />,
+          overview: <Overview {...{ name, app, status, traffic }} />,
+          releases: withStatus((it) => <Releases stack={name} status={it} />),
+          // A file holds the environments, which viewers do not see.
+          file:
+            hasRole("deployer", name) &&
+            withStatus((it) => <File stack={name} version={it.Versions.at(-1)!} />),
+          logs: <TaskLogs of="stacks" name={name} tasks={own.flatMap(tasksOf)} />,
           events: <Events about={{ stack: name }} />,
         }}
       />
     </Page>
+  );
+}
+
+interface OverviewProps {
+  name: string;
+  app?: Application;
+  traffic?: V1["RouteTraffic"];
+  status: Loading<V1["StackStatus"] | null>;
+}
+
+function Overview({ name, app, traffic, status: { data, error } }: OverviewProps) {
+  const { services = [], routes = [] } = app ?? {};
+  // Without the status the picture lacks only its lines, so a failure does not hide it.
+  if (data === undefined && !error) return <Skeleton />;
+  const marks = data?.Versions.map((it) => ({
+    time: Date.parse(it.CreatedAt) / 1000,
+    label: `Version ${it.Version}`,
+  }));
+  return (
+    <>
+      <Unread error={error} />
+      {data && <PreviewNote status={data} />}
+      <Conditions about={(it) => it.Stack === name} />
+      {data && <StackDeployment stack={name} status={data} />}
+      <StackPicture
+        stack={name}
+        {...{ services, routes, traffic }}
+        members={data?.Services ?? []}
+      />
+      {routes.length > 0 && (
+        <TrafficCard services={services.map((it) => it.Spec.Name)} marks={marks} />
+      )}
+      <RouteCard services={services} always={services.length > 0 && canWrite(toChange(name))} />
+      <Usage of={{ stack: name }} marks={marks} />
+    </>
   );
 }
 
@@ -175,80 +267,3 @@ const Unversioned = () => (
     />
   </Card>
 );
-
-const TONES = {
-  preparing: "busy",
-  releasing: "busy",
-  released: "busy",
-  waiting: "idle",
-  superseded: "idle",
-  completed: "idle",
-  converged: "ok",
-  skipped: "warn",
-  failed: "bad",
-} as const;
-
-const Deployment = ({ status }: { status: V1["StackStatus"] }) => (
-  <Card title="Deployment">
-    {status.Error && (
-      <Note tone="bad">
-        <Prose text={status.Error} />
-      </Note>
-    )}
-    <Table
-      rows={status.Services}
-      keyOf={(it) => it.Name}
-      columns={[
-        { title: "Service", cell: (it) => it.Name },
-        { title: "Stage", cell: (it) => <Badge {...state(TONES[it.Stage], it.Stage)} /> },
-        { title: "Status", cell: (it) => <Prose text={it.Status} /> },
-      ]}
-    />
-  </Card>
-);
-
-function Release({ of }: { of: V1["Release"] }) {
-  const commit = of.Commit && of.Commit.slice(0, 7) + (of.Dirty ? "-dirty" : "");
-  const parts = [commit, of.Branch, of.Message].filter(Boolean);
-  return parts.length ? <p>{parts.join(" · ")}</p> : null;
-}
-
-function Changes({ before, after }: Record<"before" | "after", V1["StackContent"]>) {
-  const renewed = Object.keys(after.Images).filter(
-    (name) => before.Images[name] && before.Images[name] !== after.Images[name],
-  );
-  return (
-    <>
-      {renewed.length > 0 && <p>New code in {renewed.join(", ")}.</p>}
-      {(!renewed.length || before.File !== after.File) && (
-        <FileDiff before={before.File} after={after.File} />
-      )}
-    </>
-  );
-}
-
-function Versions({ stack, versions }: { stack: string; versions: V1["StackVersion"][] }) {
-  const numbers = versions.map((it) => it.Version);
-  const load = () => Promise.all(numbers.map((it) => readContent(stack, it)));
-  const version = (contents: V1["StackContent"][], it: V1["StackVersion"], index: number) => (
-    <Version
-      key={it.Version}
-      of={it}
-      state={state(TONES[it.State], it.State)}
-      back={index < versions.length - 1 && <Do action={rollBackStack(stack, it.Version)} />}
-    >
-      {it.Restores && <p>A rollback to version {it.Restores}.</p>}
-      {it.Release && <Release of={it.Release} />}
-      {index > 0 ? (
-        <Changes before={contents[index - 1]!} after={contents[index]!} />
-      ) : (
-        <p class="muted">The oldest version that is kept.</p>
-      )}
-    </Version>
-  );
-  return (
-    <Loaded from={useLoad(numbers.join(), load)}>
-      {(contents) => versions.map((it, index) => version(contents, it, index)).reverse()}
-    </Loaded>
-  );
-}

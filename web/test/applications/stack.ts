@@ -1,5 +1,155 @@
-import type { Dashboard } from "../harness";
+// A stack's picture, its file, its releases, and a canary that fails.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, writeFileSync } from "node:fs";
+import { visit } from "../application";
+import { type Dashboard, eventually, HOSTILE, see, shoal } from "../harness";
+
+const STACK = "bakery";
+const HOST = "bakery.localhost";
+
+/** The page `/cgi-bin/order` answers with the status `STATUS`. */
+const FILE = `# The bakery takes orders.
+x-base: &base
+  image: busybox
+  stop_signal: KILL
+
+services:
+  # Visitors come here.
+  web:
+    <<: *base
+    command:
+      - sh
+      - -c
+      - |
+        mkdir /tmp/cgi-bin && cd /tmp/cgi-bin
+        printf '#!/bin/sh\\necho "HTTP/1.0 %s X"; echo' $$STATUS >order
+        chmod +x order; exec httpd -f -p 8080 -h /tmp
+    environment:
+      STATUS: \${STATUS} # from .env
+      GREETING: hello
+    x-routes: [${HOST}:8080, www.${HOST}:8080]
+    depends_on:
+      migrate: { condition: service_completed_successfully }
+      db: { condition: service_started }
+    deploy:
+      update_config: { monitor: 100ms }
+      rollback_config: { monitor: 100ms }
+  migrate:
+    build: .
+    command: "true"
+    depends_on: [db]
+  db:
+    <<: *base
+    command: sleep 9999
+    secrets: [password]
+    volumes: [data:/data]
+  mailer:
+    <<: *base
+    command: sleep 9999
+    deploy: { replicas: 0 }
+
+volumes:
+  data:
+secrets:
+  password:
+    content: hunter2 # it was hunter1
+`;
+
+const history = (field: string) =>
+  shoal("manager1", "stack", "history", `--format={{.${field}}}`, STACK);
+
+/** Makes a repository with the application, and returns the function that deploys it. */
+function checkOut() {
+  const folder = mkdtempSync(`${STACK}-`);
+  writeFileSync(`${folder}/compose.yaml`, FILE);
+  writeFileSync(`${folder}/Dockerfile`, "FROM busybox\nRUN echo kneading the dough\n");
+  const git = (...words: string[]) =>
+    execFileSync("git", ["-C", folder, "-c", "user.name=T", "-c", "user.email=t@test", ...words]);
+  git("init", "--quiet", "--initial-branch=ovens");
+  git("add", ".");
+  git("commit", "--quiet", "--message", `Take orders ${HOSTILE}`);
+  return (status: number, ...flags: string[]) => {
+    writeFileSync(`${folder}/.env`, `STATUS=${status}\n`);
+    const file = `--compose-file=${folder}/compose.yaml`;
+    return shoal("manager1", "stack", "deploy", "--resolve-image=never", file, ...flags, STACK);
+  };
+}
+
+async function picture(ui: Dashboard) {
+  await ui.visit("Stacks");
+  await see(ui.row(HOST), "Take orders");
+  await ui.judge("stacks");
+  await ui.follow(STACK);
+  const rows = ui.card("Services").getByRole("listitem");
+  const links = (row: number) => rows.nth(row).getByRole("link").allInnerTexts();
+  const web = ["bakery_web", "bakery_db", "bakery_migrate", HOST, `www.${HOST}`];
+  await eventually(web, () => links(0));
+  await eventually(["bakery_db", "bakery_data"], () => links(2));
+  const site = rows.getByRole("link", { name: HOST, exact: true });
+  assert.equal(await site.getAttribute("href"), `https://${HOST}/`);
+  await see(ui.card("Services").locator(".loose"), "bakery_mailer");
+  await ui.judge("stack-picture");
+}
+
+async function file(ui: Dashboard) {
+  await ui.follow("File");
+  const editor = ui.page.getByLabel("Compose file");
+  const text = await editor.inputValue();
+  const asWritten = FILE.slice(0, FILE.indexOf("  migrate:\n")).replace("${STATUS}", '"200"');
+  assert.equal(text.slice(0, asWritten.length), asWritten);
+  assert.doesNotMatch(text, /hunter/);
+  await ui.judge("stack-file");
+  await see(await ui.ask("Review and deploy"), "No task changes.");
+  await ui.page.keyboard.press("Escape");
+  await editor.fill(text.replace("GREETING: hello", "GREETING: welcome # friendlier"));
+  await ui.act("Review and deploy", `stack deploy -c compose.yaml ${STACK}`);
+  await eventually("completed\ncompleted", () => history("State"));
+  const password = ["service", "exec", "bakery_db", "cat", "/run/secrets/password"];
+  assert.equal(await shoal("manager1", ...password), "hunter2");
+}
+
+async function canary(ui: Dashboard) {
+  await ui.visit("Stacks", STACK);
+  const card = ui.card("Canary");
+  const mainButtons = () => card.locator("button.primary").allInnerTexts();
+  await see(card, "has not answered enough requests");
+  assert.deepEqual(await mainButtons(), []);
+  assert.ok((await visit(HOST, "/cgi-bin/order", 60)).includes(500));
+  await see(card.getByRole("alert"), "The canary is failing");
+  assert.deepEqual(await mainButtons(), ["Abort"]);
+  await ui.judge("stack-canary");
+  await ui.act(`Abort ${STACK}`, `stack abort ${STACK}`);
+  await see(ui.card("Deployment"), /^Rolled back$/);
+  assert.deepEqual(await visit(HOST, "/cgi-bin/order", 4), [200, 200, 200, 200]);
+  await ui.judge("stack-rolled-back");
+}
+
+async function releases(ui: Dashboard) {
+  await ui.follow("Releases");
+  const first = ui.card("Version 1");
+  await see(first, /Commit [0-9a-f]{7} on ovens/);
+  await first.getByText("Build log").click();
+  await see(first, "kneading the dough");
+  await ui.card("Version 2").getByText("Changes to the file").click();
+  await see(ui.card("Version 2").locator(".added"), "# friendlier");
+  await ui.judge("stack-releases");
+  await ui.act(`Roll back ${STACK} to version 1`, `stack rollback --to=1 ${STACK}`);
+  await see(ui.card("Version 4"), "A rollback to version 1.");
+  assert.match(await history("Note"), /rollback to 1/);
+}
 
 export async function stack(ui: Dashboard) {
-  await ui.visit("Overview");
+  const deploy = checkOut();
+  try {
+    await deploy(200);
+    await picture(ui);
+    await file(ui);
+    await deploy(500, "--canary=50%");
+    await canary(ui);
+    await releases(ui);
+  } finally {
+    await shoal("manager1", "stack", "rm", STACK);
+  }
 }

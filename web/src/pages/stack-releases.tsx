@@ -1,0 +1,143 @@
+// The releases of a stack: where each came from, how it went, and what it changed.
+
+import type { ComponentChildren as Children } from "preact";
+import { useState } from "preact/hooks";
+import { rollBackStack } from "../actions/stack";
+import { hasRole, session, v1, type V1 } from "../api/client";
+import { printable, sentence } from "../format";
+import { Version } from "../parts/version";
+import { useLoad } from "../state/load";
+import { releaseState, shortCommit } from "../state/releases";
+import { Do } from "../ui/action";
+import { FileDiff } from "../ui/code";
+import { Loaded, Unread } from "../ui/layout";
+import { readContent } from "./stack-file";
+
+type Content = V1["StackContent"];
+
+const NAMES_MAX = 5;
+
+export function Releases({ stack, status }: { stack: string; status: V1["StackStatus"] }) {
+  const versions = status.Versions;
+  // Files and build logs may hold passwords, so viewers get neither, nor does a read-only page get the logs.
+  const seesFiles = hasRole("deployer", stack);
+  const seesBuilds = seesFiles && typeof session.value === "object" && !session.value.ReadOnly;
+  const load = () =>
+    Promise.all(seesFiles ? versions.map((it) => readContent(stack, it.Version)) : []);
+  const contents = useLoad(versions.map((it) => it.DeploymentID).join(), load, {
+    on: [versions.at(-1)?.State],
+  });
+  const release = (it: V1["StackVersion"], index: number) => {
+    const isCurrent = index === versions.length - 1;
+    const [before, after] = [contents.data?.[index - 1], contents.data?.[index]];
+    return (
+      <Version
+        key={it.Version}
+        of={it}
+        state={releaseState(it, isCurrent ? status.Canary : undefined)}
+        back={
+          isCurrent ? (
+            it.State !== "completed" && <span class="muted">Newest</span>
+          ) : (
+            <Do action={rollBackStack(stack, it.Version, it.State === "failed")} />
+          )
+        }
+      >
+        <div class="release">
+          <Origin of={it} />
+          {before && after && <Changes {...{ before, after }} open={isCurrent} />}
+          {index === 0 && it.Version > 1 && <p class="muted">Older versions are not kept.</p>}
+          {seesBuilds && (
+            <Fold title="Build log">
+              <BuildLog stack={stack} version={it} />
+            </Fold>
+          )}
+        </div>
+      </Version>
+    );
+  };
+  return (
+    <>
+      <Unread error={contents.error} />
+      {versions.map(release).reverse()}
+    </>
+  );
+}
+
+function Origin({ of: { Release, Restores } }: { of: V1["StackVersion"] }) {
+  return (
+    <>
+      {Restores && <p>A rollback to version {Restores}.</p>}
+      {Release.Message && <b>{printable(Release.Message)}</b>}
+      {Release.Commit ? (
+        <p class="muted">
+          Commit <code title={Release.Commit}>{shortCommit(Release)}</code>
+          {Release.Branch && [" on ", <code>{printable(Release.Branch)}</code>]}
+          {Release.Dirty && ", with changes that were not committed"}
+        </p>
+      ) : (
+        <p class="muted">It was not deployed from a Git commit.</p>
+      )}
+    </>
+  );
+}
+
+/** Draws its children only while it is open, so that they load nothing before. */
+function Fold(props: { title: string; open?: boolean; children: Children }) {
+  const [open, setOpen] = useState(!!props.open);
+  return (
+    <details open={open} onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>{props.title}</summary>
+      {open && props.children}
+    </details>
+  );
+}
+
+function Changes({ before, after, open }: { before: Content; after: Content; open: boolean }) {
+  const only = (one: Content, other: Content) =>
+    Object.keys(one.Images).filter((name) => !(name in other.Images));
+  const changed = (part: "Images" | "Secrets" | "Configs") =>
+    Object.keys(after[part]).filter(
+      (name) => before[part][name] && after[part][name] && before[part][name] !== after[part][name],
+    );
+  const facts = Object.entries({
+    "a new image for": changed("Images"),
+    "new data in the secret": changed("Secrets"),
+    "new data in the config": changed("Configs"),
+    "the file adds": only(after, before),
+    "the file no longer has": only(before, after),
+  }).filter(([, names]) => names.length);
+  return (
+    <>
+      {facts.map(([words, names]) => (
+        <p>
+          {sentence(words)} {names.slice(0, NAMES_MAX).join(", ")}
+          {names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}.
+        </p>
+      ))}
+      {before.File !== after.File && (
+        <Fold title="Changes to the file" open={open}>
+          <FileDiff before={before.File} after={after.File} />
+        </Fold>
+      )}
+    </>
+  );
+}
+
+function BuildLog({ stack, version }: { stack: string; version: V1["StackVersion"] }) {
+  const query = { version: version.Version };
+  const load = () => v1("get", "/stacks/{name}/build-log", { name: stack, query });
+  return (
+    <Loaded from={useLoad(version.DeploymentID, load)}>
+      {({ Text }) =>
+        Text ? (
+          <pre class="build-log" tabIndex={0}>
+            {printable(Text.replaceAll("\r\n", "\n"))}
+          </pre>
+        ) : (
+          <p class="muted">Nothing was built for this version.</p>
+        )
+      }
+    </Loaded>
+  );
+}

@@ -1,0 +1,173 @@
+// The deployment of a stack while it runs, while its canary waits for a decision, and after it has failed.
+
+import { abortStack, promoteStack, rollBackStack } from "../actions/stack";
+import type { V1 } from "../api/client";
+import { counted, number, sentence } from "../format";
+import { state } from "../state/objects";
+import { releaseState } from "../state/releases";
+import { Do } from "../ui/action";
+import { Card, Note } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Badge, Meter, Prose, When } from "../ui/text";
+import { Link } from "./links";
+import { ErrorShare } from "./route-link";
+
+type Member = V1["ServiceStatus"];
+
+interface Props {
+  stack: string;
+  status: V1["StackStatus"];
+}
+
+const STAGES = {
+  waiting: state("idle", "waiting"),
+  released: state("busy", "updating"),
+  converged: state("ok", "done"),
+  skipped: state("warn", "not deployed"),
+  failed: state("bad", "failed"),
+};
+
+const RUNS = {
+  unchanged: "The same as before",
+  previous: "The previous version",
+  new: "The new version",
+  both: "Both versions",
+  job: "The new job",
+  other: "Another version",
+  nothing: "Nothing",
+};
+
+const wasReleased = (it: Member) => it.Stage !== "waiting" && it.Stage !== "skipped";
+
+const memberLink = (it: Member) => (it.ID ? <Link to="services" name={it.Name} /> : it.Name);
+
+/** Shows nothing once the deployment has completed. */
+export function StackDeployment({ stack, status }: Props) {
+  const current = status.Versions.at(-1);
+  if (!current || current.State === "completed") return null;
+  const { Canary } = status;
+  if (Canary && !current.RolledBack) return <CanaryCard {...{ stack, status }} canary={Canary} />;
+  const isRunning = current.State === "preparing" || current.State === "releasing";
+  const good = status.Versions.findLast((it) => it.State === "completed");
+  const done = status.Services.filter((it) => it.Stage === "converged").length;
+  const action = isRunning ? abortStack(stack) : good && rollBackStack(stack, good.Version);
+  const cause = status.RollbackCause;
+  return (
+    <Card title="Deployment" aside={!current.RolledBack && action && <Do action={action} />}>
+      <div class="body flow">
+        <p class="row">
+          <Badge {...releaseState(current)} />
+          <b>Version {current.Version}</b>
+          <span class="muted">
+            began <When time={current.CreatedAt} />
+          </span>
+        </p>
+        {isRunning && !current.RolledBack && (
+          <span class="gauge">
+            <Meter share={done / status.Services.length} tone="busy" />
+            {done} of {counted(status.Services.length, "service")} done
+          </span>
+        )}
+        {current.RolledBack && (
+          <p>
+            <Prose text={cause ? `\`${cause}\` failed.` : "Somebody aborted this deployment."} />{" "}
+            Services that it had not reached yet are unchanged.
+          </p>
+        )}
+        {status.Error && (
+          <Note tone="bad">
+            <Prose text={sentence(status.Error)} />
+          </Note>
+        )}
+      </div>
+      <Members
+        members={current.RolledBack ? status.Services.filter(wasReleased) : status.Services}
+      />
+    </Card>
+  );
+}
+
+/** Leaves out the services that are done and about which there is nothing to say. */
+function Members({ members }: { members: Member[] }) {
+  const rows = members.filter(
+    (it) => it.Stage !== "converged" || (it.Standing && it.Standing.Runs !== "unchanged"),
+  );
+  const standing = ({ Standing }: Member) =>
+    Standing && <Prose text={[RUNS[Standing.Runs], Standing.Note].filter(Boolean).join(": ")} />;
+  return (
+    <Table
+      rows={rows}
+      keyOf={(it) => it.Name}
+      columns={[
+        { title: "Service", cell: memberLink },
+        !rows.every((it) => it.Standing) && {
+          title: "Stage",
+          cell: (it) => <Badge {...STAGES[it.Stage]} />,
+        },
+        rows.some((it) => it.Standing) && { title: "Runs", cell: standing },
+        {
+          title: "Status",
+          cell: (it) => it.Stage !== "converged" && <Prose text={sentence(it.Status)} />,
+        },
+      ]}
+    />
+  );
+}
+
+const VERDICTS = {
+  failing: ["bad", "The canary is failing. Abort it, so that all visitors get the stable version."],
+  well: ["ok", "The canary does as well as the stable version. You can promote it."],
+  unproven: ["busy", "The canary has not answered enough requests yet to tell how it does."],
+  starting: ["busy", "The canary is starting."],
+} as const;
+
+/** A stack's canary is as good as the worst of its services, each of which the leader has judged. */
+function verdictOf(tried: Member[], isReady: boolean): keyof typeof VERDICTS {
+  const healths = tried.map((it) =>
+    it.Stage === "failed" ? "failing" : it.Progress?.CanaryHealth,
+  );
+  if (healths.includes("failing")) return "failing";
+  if (!isReady || !healths.length) return "starting";
+  return healths.every((it) => it === "well") ? "well" : "unproven";
+}
+
+function CanaryCard({ stack, status, canary }: Props & { canary: V1["StackCanary"] }) {
+  const tried = status.Services.filter((it) => it.Progress?.Versions.length);
+  const verdict = verdictOf(tried, canary.Ready);
+  const [tone, advice] = VERDICTS[verdict];
+  const aside = (
+    <>
+      {canary.Ready && (
+        <Do action={promoteStack(stack, verdict === "failing")} primary={verdict === "well"} />
+      )}
+      <Do action={abortStack(stack)} primary={verdict === "failing"} />
+    </>
+  );
+  const rows = tried.flatMap((member) =>
+    member.Progress!.Versions.map((it) => ({ member, ...it })),
+  );
+  return (
+    <Card title="Canary" aside={aside}>
+      <Note tone={tone}>
+        Version {status.Versions.at(-1)?.Version} is tried on {canary.Percent} % of the requests.{" "}
+        {advice}
+      </Note>
+      <Table
+        rows={rows}
+        keyOf={(it) => `${it.member.Name} ${it.Version}`}
+        columns={[
+          { title: "Service", cell: (it) => memberLink(it.member) },
+          { title: "Version", cell: (it) => (it.Canary ? "Canary" : "Stable") },
+          { title: "Ready", class: "number", cell: (it) => `${it.ReadyTasks}/${it.DesiredTasks}` },
+          { title: "Requests", class: "number", cell: (it) => number(it.Requests) },
+          {
+            title: "Errors",
+            class: "number",
+            cell: (it) => <ErrorShare of={{ requests: it.Requests, errors: it.Errors }} />,
+          },
+        ]}
+      />
+      {!canary.Ready && <Members members={status.Services.filter((it) => !tried.includes(it))} />}
+    </Card>
+  );
+}
