@@ -69,10 +69,8 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
             shown.clone_from(&progress.summary);
             eprint!("{erase}overall progress: {shown}");
         }
-        let rolled_back = progress.rolled_back.filter(|_| goal == Goal::NewSpec);
-        let failure = matches!(progress.phase, Phase::Paused | Phase::Failed);
-        if let Some(why) = rolled_back.or(failure.then_some(progress.reason)) {
-            return Err(CliError::NotConverged(format!("service {service}: {why}")));
+        if let Some(text) = failure(service, goal, &progress) {
+            return Err(CliError::NotConverged(text));
         }
         Ok(match progress.phase {
             Phase::Converged => Look::Done(()),
@@ -86,4 +84,22 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
         eprintln!("{erase}verify: Service converged");
     }
     Ok(())
+}
+
+/// Why the service will not reach its goal, what runs now, and the next step. `None` while it still may.
+fn failure(service: &str, goal: Goal, progress: &Progress) -> Option<String> {
+    let rolled_back = progress.rolled_back.as_ref().filter(|_| goal == Goal::NewSpec);
+    let reason = &progress.reason;
+    Some(match (rolled_back, progress.phase) {
+        (Some(why), _) => format!(
+            "service {service}: {why}\nIt runs its previous version again. \
+             Next: find the cause with `shoal svc logs {service}`."
+        ),
+        (None, Phase::Paused) => format!(
+            "service {service}: {reason}\nIts tasks stay as they are, so both versions may be serving. \
+             Next: `shoal svc explain {service}` shows how to go on or back."
+        ),
+        (None, Phase::Failed) => format!("service {service}: {reason}"),
+        (None, Phase::Converging | Phase::Settling | Phase::Converged) => return None,
+    })
 }

@@ -8,6 +8,7 @@ use crate::spec::parse;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use hyper::body::Bytes;
+use shoal_wire::docker::service::Service;
 use std::io::Write;
 
 /// The query of a request for logs, with times to the nanosecond.
@@ -33,10 +34,23 @@ fn log_query(
 
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
     let query = log_query(&args.logs, args.until.as_deref(), args.details)?;
-    let tty = details(client, &args.container).await?.config.tty;
+    let tty = match details(client, &args.container).await {
+        Err(error) if error.is_not_found() && is_service(client, &args.container).await => {
+            let name = &args.container;
+            return Err(CliError::Refused(format!(
+                "`{name}` is a service, and not a container: use `shoal svc logs {name}`"
+            )));
+        }
+        found => found?.config.tty,
+    };
     let chunks =
         client.get(&["containers", &args.container, "logs"]).query(&query).chunks().await?;
     print_all(chunks, tty).await
+}
+
+async fn is_service(client: &Client, name: &str) -> bool {
+    let found = client.get(&["services", name]).json::<Service>().await;
+    found.is_ok_and(|service| service.spec.name == name)
 }
 
 /// A frame is one read or one line. A task's node could announce 4 GiB.

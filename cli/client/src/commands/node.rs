@@ -63,6 +63,10 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
                 }
                 drain_one(client, &node.id, force).await?;
                 follow_drain(client, &node.id, |text| eprintln!("{name}: {text}")).await?;
+                eprintln!(
+                    "{name}: its tasks now move to other nodes that can run them, and it gets no new ones. \
+                     `shoal node ps {name}` shows which are left."
+                );
                 print(&format!("{name}\n"))
             });
             drain::interruptible(all).await

@@ -103,7 +103,7 @@ pub(super) async fn add_one(
         machine.provide(program).await;
     }
     if member(cluster, machine).await?.is_none() {
-        machine.say("joining");
+        machine.say("joining the cluster");
         join(cluster, machine, role, addresses).await?;
     }
     let left = || CliError::refused("it has left the cluster again");

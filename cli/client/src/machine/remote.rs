@@ -217,7 +217,7 @@ impl Machine {
                 script = format!("mv $shoal.new $shoal && {script}");
             }
         }
-        self.say("installing");
+        self.say("installing Shoal");
         self.ssh.is_outdated.store(!self.ssh.is_root, Ordering::Relaxed);
         let output = self.try_run(&script, &[]).await?;
         if output.succeeded && !output.stderr.is_empty() {

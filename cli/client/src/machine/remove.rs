@@ -94,7 +94,7 @@ pub(super) async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArg
         let note = format!("mkdir -p /etc/shoal && echo {node_id} >{REMOVED_FILE}");
         machine.run("note the removal", &note).await?;
     }
-    machine.say("uninstalling");
+    machine.say("uninstalling Shoal");
     machine.run("uninstall", &format!("{uninstall} && rm -f {LEAVING_FILE}")).await?;
     remove_record(cluster, id).await
 }
@@ -188,7 +188,7 @@ fn forget_context(cluster: &Cluster) -> Result<()> {
 /// The leader refuses a demotion that would cost the quorum, so this comes before any other change.
 pub(super) async fn demote(cluster: &Cluster, node: &Node) -> Result<()> {
     if node.spec.role == Some(NodeRole::Manager) {
-        say(&name(node), "demoting");
+        say(&name(node), "demoting it from manager to worker");
         cluster.change(&node.id, |spec| spec.role = Some(NodeRole::Worker)).await?;
     }
     wait_for("the demotion", DEMOTION_MAX, async || {
@@ -207,7 +207,7 @@ async fn drain(cluster: &Cluster, id: &str) -> Result<()> {
         return set().await;
     }
     let baseline = Baseline::of(cluster).await?;
-    say(&name(&node), "draining");
+    say(&name(&node), "moving its tasks to other nodes");
     set().await?;
     let is_down = wait_for("its tasks to stop", DRAIN_MAX, async || {
         // A node whose daemon is gone never reports the end of its tasks.

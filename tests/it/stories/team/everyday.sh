@@ -127,6 +127,7 @@ for words in 'logs web' 'logs web.1' 'ps web' 'inspect web' 'exec web true' 'run
     refused 'did you mean `shop_web`?' dan svc $words
 done
 refused 'did you mean `bank_web` or `shop_web`?' shoal svc logs web
+refused 'use `shoal svc logs shop_web`' shoal logs shop_web
 refused 'did you mean `shop_data`?' dan volume backup data
 refused 'denied: use `shoal stack ps`' dan ps
 refused 'denied: use `shoal stack ps`' as dan docker ps
