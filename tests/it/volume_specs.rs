@@ -19,8 +19,8 @@ fn root_an_images_volume_inside_a_named_one_is_named_and_its_data_is_rescued() {
 }
 
 #[test]
-fn root_the_example_of_postgresql_is_backed_up_rehearsed_and_restored() {
-    story(0, "postgres_examples readme plain");
+fn root_the_examples_of_postgresql_are_backed_up_restored_and_get_a_new_password() {
+    story(0, "postgres_examples readme password plain");
 }
 
 #[test]

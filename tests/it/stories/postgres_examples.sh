@@ -119,4 +119,54 @@ readme() {
     shoal stack rm shop
 }
 
+# The steps of "Change the password" in docs/guides/postgresql.md, on examples/shop, while a customer keeps ordering.
+password() {
+    image python:3.13-slim postgres:17
+    cp -r "$examples/shop" store
+    printf '%s\n' DOMAIN=store.test DB_PASSWORD=first >store/.env
+    deploy() { BACKUP_TO=$PWD/store-repository shoal deploy -c store/compose.yaml; }
+    order() {
+        nsenter --net="$NETNS/manager1" curl -sk --noproxy '*' -m 20 --resolve store.test:443:127.0.0.1 \
+            -o /dev/null -w '%{http_code}\n' -d product=1 https://store.test/orders 8>&- 9<&-
+    }
+    log_in() { shoal svc exec -i store_db psql -h db -U "$1" -d postgres -c 'select count(*) from orders' <<<"$2"; }
+    deploy
+    soon is 303 order
+    local started customer
+    started=$(sql store_db 'select pg_postmaster_start_time()')
+    (for _ in $(seq 1000); do [ ! -e enough ] || break; order || true; sleep 0.2; done >answers) 8>&- 9<&- &
+    customer=$!
+
+    # The guide's own SQL, and then the new password twice.
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+    sed -n '/^ *```sql$/,/^ *```$/{/```/!p}' "$examples/../docs/guides/postgresql.md" >new-user.sql
+    printf '%s\n' second second | cat new-user.sql - | shoal svc exec -i store_db psql -v ON_ERROR_STOP=1
+    log_in shop_2 second
+    echo DATABASE_URL=postgres://shop_2:second@db/postgres >>store/.env
+    # A change of the Compose file goes with it, so that the rollback below has tasks to replace.
+    sed -i 's/memory: 256m/memory: 300m/' store/compose.yaml
+    deploy
+    log_in postgres first
+    sql store_db 'alter role postgres password null'
+    refused 'password authentication failed' log_in postgres first
+    shoal svc run-now store_report
+    has 'Updating service store_web' shoal stack rollback store
+    soon shoal volume backup store_data
+
+    # No order was refused or lost, and the database has not restarted.
+    kill -0 $customer
+    touch enough
+    wait $customer
+    is 303 sort -u answers
+    is $(($(wc -l <answers) + 1)) sql store_db 'select count(*) from orders'
+    is "$started" sql store_db 'select pg_postmaster_start_time()'
+
+    # If the database and the secret disagree, the guide's command lets the application in again.
+    sql store_db "alter role shop_2 password 'another'"
+    is 503 order
+    printf '%s\n' second second | shoal svc exec -i store_db psql -c '\password shop_2'
+    is 303 order
+    shoal stack rm store
+}
+
 for part in "$@"; do $part; done
