@@ -41,6 +41,8 @@ services:
 
   db:
     image: postgres:17
+    # Without this, a release would restart the database whenever the tag has moved to a newer image.
+    pull_policy: missing
     # The server, the probe and the rehearsal of the backup all run as this user.
     user: postgres
     environment:
