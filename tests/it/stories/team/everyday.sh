@@ -139,7 +139,7 @@ vera events --since 1h >followed & following=$!
 soon has shop_web cat followed
 shoal svc update -d --label-add seen=1 bank_web
 dan secret rm shop_more
-soon has 'secret remove' cat followed
+soon has 'Secret shop_more was removed' cat followed
 lacks bank cat followed
 shoal user rm vera
 wait $following || true
