@@ -4,7 +4,7 @@ use crate::consensus::ProposeError;
 use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
 use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::rules::deployment::{binds, canary, reversal};
+use crate::rules::deployment::{binds, canary, passwords, reversal};
 use crate::rules::volumes::writers;
 use crate::rules::{Failure, images, labels, preview, service};
 use crate::store::State;
@@ -277,6 +277,7 @@ pub(crate) fn trial(
     if stack.deployment.options.canary.is_none() {
         outcome.warnings.extend(race_warnings(&services, &at_start, &copy.state));
     }
+    outcome.warnings.extend(passwords::warnings(&services, &at_start, &copy.state));
     outcome.binds = binds::needed(&at_start, &steps.items);
     // A router may use a middleware of a service that is released after its own.
     outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state.translation()));

@@ -56,6 +56,7 @@ going_back() {
     DB=2 GUARD=,allow=192.0.2.0/24 fail bad
     says 'rolled back, because shop_web has failed' 'new version: shop_db (it has data' 'shoal stack rollback shop'
     says 'has data, and restarts while'
+    lacks 'keeps the password' cat said
     is 'V=1 V=1 V=1 V=2' versions
     soon is 403 get -o /dev/null -w '%{http_code}' http://127.0.0.1/
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
@@ -68,6 +69,7 @@ going_back() {
 
     # After a migration, only what has failed goes back.
     MIGRATION=2 PASSWORD=new fail bad
+    says 'A database keeps the password'
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     says 'the job `shop_migrate` has completed, and the old version may not work'
     is 'V=1 V=bad V=bad V=1' versions

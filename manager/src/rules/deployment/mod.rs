@@ -11,6 +11,7 @@
 pub(crate) mod binds;
 pub(crate) mod canary;
 pub(crate) mod order;
+pub(crate) mod passwords;
 pub(crate) mod restoration;
 pub(crate) mod reversal;
 pub(crate) mod standing;
