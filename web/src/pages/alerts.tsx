@@ -44,10 +44,16 @@ function gets({ Severity, IntervalSeconds }: Receiver) {
   ];
 }
 
+/** Only a message that has arrived shows that a receiver works. */
+function withoutFailure({ Type, Queued, DeliveredAt }: Receiver) {
+  if (Queued) return state("busy", "sending");
+  if (DeliveredAt) return state("ok", "works");
+  return state("idle", Type === "heartbeat" ? "no failure" : "no alert yet");
+}
+
 function Delivery({ receiver }: { receiver: Receiver }) {
   const { FailingSince, Problem, Queued } = receiver;
-  if (!FailingSince)
-    return <Badge {...(Queued ? state("busy", "sending") : state("ok", "no failure"))} />;
+  if (!FailingSince) return <Badge {...withoutFailure(receiver)} />;
   return (
     <>
       <Badge {...state("bad", "failing")} />

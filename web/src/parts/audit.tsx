@@ -51,8 +51,8 @@ export function AuditRecords({ user }: { user?: string }) {
       aside={<Choice label="Kind of records" options={options} value={shown} onChange={setShown} />}
     >
       <div class="toolbar">
-        {!user && field("user", "A user's name")}
-        {field("object", "An object's name")}
+        {!user && field("user", "User")}
+        {field("object", "Object")}
       </div>
       <Partial nodes={records.silent ?? []} />
       <Loaded from={records}>
@@ -62,9 +62,9 @@ export function AuditRecords({ user }: { user?: string }) {
             keyOf={(it) => it.ID}
             empty={{ icon: "audit", title: "No records" }}
             columns={[
-              { title: "When", cell: (it) => <When time={it.Time} /> },
-              { title: "Who", class: "wide", cell: who },
               { title: "What", cell: what },
+              { title: "When", cell: (it) => <When time={it.Time} /> },
+              { title: "Who", cell: who },
               { title: "Outcome", cell: outcome },
               { title: "From", class: "wide", cell: (it) => it.Address ?? `${it.Manager} itself` },
             ]}
@@ -82,7 +82,6 @@ const what = (record: AuditRecord) => (
   <>
     {sentence(record.Action)} {record.Object && <b>{printable(record.Object)}</b>}
     {record.Count && ` (${number(record.Count)} times)`}
-    <p class="muted narrow">{who(record)}</p>
   </>
 );
 

@@ -153,7 +153,7 @@ async function audit(ui: Dashboard) {
   await ui.visit("Audit");
   await see(ui.row("Create token").first(), "team-ci");
   await ui.judge("audit");
-  await ui.page.getByLabel("An object's name").fill("dana");
+  await ui.page.getByLabel("Object", { exact: true }).fill("dana");
   await eventually(0, () => ui.row("team-ci").count());
   await see(ui.row("Invite user").first(), "Done");
 }
