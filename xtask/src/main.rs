@@ -295,6 +295,7 @@ fn install_for_long() -> Result<Variables> {
     programs.push(tools::rclone()?);
     let mut variables = witnesses_for_ci(programs)?;
     variables.push(("SHOAL_PROMETHEUS", tools::prometheus()));
+    variables.push(("SHOAL_PORCUPINE", tools::porcupine()?));
     variables.push(("SHOAL_KEYCLOAK", providers::keycloak()?));
     Ok(variables)
 }
@@ -376,7 +377,7 @@ fn soak(numbers: &[&str]) -> Result<()> {
     }
     require_root()?;
     install_packages(&[])?;
-    let mut command = Suite::build()?.command_in_turn(&Tests::named(&["soak::"]))?;
+    let mut command = Suite::build()?.command_in_turn(&Tests::named(&["soak::root_"]))?;
     run(command.envs(["SHOAL_SOAK_MINUTES", "SHOAL_SOAK_SEED"].into_iter().zip(numbers)))
 }
 

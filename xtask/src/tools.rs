@@ -34,6 +34,16 @@ pub(crate) fn pebble(name: &str) -> Result<PathBuf> {
     from_go(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
 }
 
+/// The path of the judge of histories, which is built from `tests/porcupine`. Its `go.sum` pins Porcupine.
+pub(crate) fn porcupine() -> Result<PathBuf> {
+    let root = root().canonicalize()?;
+    let program = root.join("target/porcupine/judge");
+    let mut build = Command::new("go");
+    build.args(["build", "-buildvcs=false", "-o"]).arg(&program);
+    run(build.current_dir(root.join("tests/porcupine"))).context("install Go")?;
+    Ok(program)
+}
+
 /// The path of today's rclone. Debian's can't serve S3.
 pub(crate) fn rclone() -> Result<PathBuf> {
     todays("rclone", "1.73.3", "github.com/rclone/rclone")

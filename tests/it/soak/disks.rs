@@ -2,7 +2,9 @@
 
 use super::hosts;
 use crate::harness::TestCluster;
-use std::path::PathBuf;
+use shoal_playground::Host;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The file is sparse.
@@ -38,12 +40,17 @@ impl Disks {
         }
         disks
     }
+}
 
-    /// While a disk is frozen, every write to it blocks.
-    pub(super) fn set_frozen(&self, host: usize, frozen: bool) {
-        let flag = if frozen { "--freeze" } else { "--unfreeze" };
-        assert!(Command::new("fsfreeze").arg(flag).arg(&self.0[host]).status().unwrap().success());
-    }
+/// While a disk is frozen, every write to it blocks. The path leads through the running host, because a disk from
+/// `with_disks` is mounted only there.
+pub(super) fn set_frozen(host: &Host, frozen: bool) {
+    let data = format!("/proc/{}/root{}/data", host.init_pid.unwrap(), host.dir.display());
+    let device = |path: &Path| path.metadata().unwrap().dev();
+    // This machine's own file system must never be frozen.
+    assert_ne!(device(Path::new(&data)), device(&host.dir), "{} has no disk", host.name);
+    let flag = if frozen { "--freeze" } else { "--unfreeze" };
+    assert!(Command::new("fsfreeze").args([flag, &data]).status().unwrap().success());
 }
 
 impl Drop for Disks {

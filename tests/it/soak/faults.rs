@@ -1,7 +1,7 @@
 //! The faults. The random draws never depend on the cluster's state.
 
-use super::checks::{list, patiently};
-use super::disks::Disks;
+use super::checks::{list, patiently, text};
+use super::disks::set_frozen;
 use super::harm::{RELEASE_LABEL, Witness};
 use super::processes::{ALL_ROLES, Role, processes, signal};
 use super::{Journal, MOVABLE, MOVED, SERVICES, hosts, managers};
@@ -9,6 +9,7 @@ use crate::harness::TestCluster;
 use nix::sys::signal::Signal;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use shoal_playground::Host;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,11 +48,17 @@ const FAULTS: [Fault; 10] = [
     Fault::KillAll(Role::Program),
 ];
 
+/// Faults that cost a leader its office.
+const LEADER_FAULTS: [Fault; 4] =
+    [Fault::Cut, Fault::PowerOff, Fault::Freeze(&[Role::Daemon]), Fault::KillDaemon];
+
+/// After this many rounds against the store, each kind of them has happened.
+pub(super) const STORE_ROUNDS: usize = 8;
+
 /// Injects faults round by round.
 pub(super) struct Faults<'a> {
     pub(super) random: StdRng,
     pub(super) journal: &'a Journal,
-    pub(super) disks: &'a Disks,
     pub(super) witness: Witness,
     pub(super) rounds: usize,
 }
@@ -79,6 +86,46 @@ impl Faults<'_> {
         self.journal.note("heal");
         heal(test).await;
         self.wait(0..3_000).await;
+    }
+
+    /// Injects one kind of trouble for Raft, and heals it. The kinds take turns, and every second one hits the leader.
+    pub(super) async fn round_against_the_store(&mut self, test: &mut TestCluster) {
+        all_are_heard(test).await;
+        self.wait(1_000..3_000).await;
+        match self.rounds % STORE_ROUNDS {
+            1 => self.black_out(test).await,
+            3 => self.overlapping(test).await,
+            5 => self.pause_a_host(test).await,
+            7 => self.freeze_disks(test).await,
+            even => self.depose_the_leader(test, LEADER_FAULTS[even / 2]).await,
+        }
+        self.rounds += 1;
+        self.journal.note("heal");
+        heal(test).await;
+    }
+
+    /// Fails unless the other managers elect a new leader.
+    async fn depose_the_leader(&mut self, test: &mut TestCluster, fault: Fault) {
+        let old = patiently("there is a leader", async || leader(&hosts(test)[0]).await).await;
+        self.inject(test, &old, fault).await;
+        let other = managers(test).find(|host| host.name != old).unwrap();
+        let new = patiently("another manager leads", async || {
+            let name = leader(other).await?;
+            if name == old { Err(name) } else { Ok(name) }
+        })
+        .await;
+        self.journal.note(&format!("{new} leads in place of {old}"));
+        self.wait(500..3_000).await;
+    }
+
+    /// All managers lose their power at once, so a write survives only if it was synced.
+    async fn black_out(&mut self, test: &mut TestCluster) {
+        // The hosts go off one by one, so all daemons are stopped first.
+        let daemons = managers(test).flat_map(|host| processes(host, &[Role::Daemon]));
+        signal(&daemons.collect::<Vec<_>>(), Signal::SIGSTOP);
+        for name in managers(test).map(|host| host.name.clone()).collect::<Vec<_>>() {
+            self.inject(test, &name, Fault::PowerOff).await;
+        }
     }
 
     async fn wait(&mut self, milliseconds: Range<u64>) {
@@ -147,10 +194,10 @@ impl Faults<'_> {
         let chosen = (first..first + self.random.random_range(1..=count)).map(|n| n % count);
         for host in chosen.clone() {
             self.journal.note(&format!("{}: its disk is frozen", hosts(test)[host].name));
-            self.disks.set_frozen(host, true);
+            set_frozen(&hosts(test)[host], true);
         }
         self.wait(2_000..10_000).await;
-        chosen.for_each(|host| self.disks.set_frozen(host, false));
+        chosen.for_each(|host| set_frozen(&hosts(test)[host], false));
     }
 
     async fn inject(&mut self, test: &mut TestCluster, name: &str, fault: Fault) {
@@ -187,6 +234,13 @@ async fn all_are_heard(test: &TestCluster) {
         is_ready.then_some(()).ok_or_else(|| format!("{nodes:?}"))
     })
     .await;
+}
+
+/// The name of the leader, as `host` sees it.
+async fn leader(host: &Host) -> Result<String, String> {
+    let nodes = list(host, "/nodes").await?;
+    let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true);
+    leader.map(|node| text(&node["Description"]["Hostname"])).ok_or_else(|| format!("{nodes:?}"))
 }
 
 /// The threads spin until the result is dropped.

@@ -7,6 +7,7 @@ mod checks;
 mod disks;
 mod faults;
 mod harm;
+mod histories;
 mod processes;
 mod writers;
 
@@ -20,6 +21,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use shoal_model::Timestamp;
 use shoal_playground::Host;
+use std::any::Any;
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -43,22 +45,18 @@ const MOVED: &str = "db";
 #[test]
 #[ignore = "takes a quarter of an hour: cargo xtask soak"]
 fn root_random_faults_lose_no_write_and_leave_nothing_behind() {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let minutes = number("SHOAL_SOAK_MINUTES").unwrap_or(MINUTES_DEFAULT);
-    let seed = number("SHOAL_SOAK_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+    let minutes = number_from("SHOAL_SOAK_MINUTES").unwrap_or(MINUTES_DEFAULT);
+    let seed = number_from("SHOAL_SOAK_SEED").unwrap_or_else(|| rand::random::<u32>().into());
     let journal = Journal::new(seed);
     journal.note(&format!("cargo xtask soak {minutes} {seed}"));
     with_cluster(3, 1, async |test| {
-        let disks = Disks::install(test).await;
+        let _disks = Disks::install(test).await;
         let random = StdRng::seed_from_u64(seed);
         let witness = Witness::default();
-        let faults = Faults { random, journal: &journal, disks: &disks, witness, rounds: 0 };
+        let faults = Faults { random, journal: &journal, witness, rounds: 0 };
         let run = soak(test, Duration::from_secs(minutes * 60), faults);
         if let Err(panic) = AssertUnwindSafe(run).catch_unwind().await {
-            journal.keep_evidence(test).await;
-            let why = panic.downcast_ref::<String>().map_or("", String::as_str);
-            journal.note(why);
-            panic!("seed {seed} failed; the logs are in `{}`", journal.dir.display());
+            journal.fail(test, seed, panic).await;
         }
     });
     std::fs::remove_dir_all(&journal.dir).unwrap();
@@ -114,6 +112,10 @@ async fn deploy(test: &TestCluster) {
     }
 }
 
+fn number_from(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().unwrap())
+}
+
 /// Repeats a command through an election.
 async fn insist(test: &TestCluster, line: &str) {
     eventually(line, async || test.try_shoal("manager1", line).await.map_err(|e| e.to_string()))
@@ -157,6 +159,13 @@ impl Journal {
         let file =
             std::fs::File::options().create(true).append(true).open(self.dir.join("journal"));
         writeln!(file.unwrap(), "{line}").unwrap();
+    }
+
+    /// Keeps the evidence of a run that has panicked, and fails the test.
+    async fn fail(&self, test: &TestCluster, seed: u64, panic: Box<dyn Any + Send>) {
+        self.keep_evidence(test).await;
+        self.note(panic.downcast_ref::<String>().map_or("", String::as_str));
+        panic!("seed {seed} failed; the logs are in `{}`", self.dir.display());
     }
 
     async fn keep_evidence(&self, test: &TestCluster) {
