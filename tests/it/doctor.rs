@@ -4,6 +4,7 @@ use crate::full_disk::{fill, inside, on_small_disk};
 use crate::harness::{TestCluster, eventually, shoal_program, with_cluster, with_hosts};
 use serde::Deserialize;
 use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt as _;
 
 /// These checks are about the machine that runs the tests, which need not be in good order.
 const SHARED_WITH_THE_MACHINE: [&str; 3] = ["clock", "cgroups", "security"];
@@ -34,6 +35,30 @@ async fn doctor(test: &TestCluster, host: &str, flags: &[&str]) -> Vec<Finding> 
     let has_errors = report.findings.iter().any(|finding| finding.status == "error");
     assert_eq!(output.status.code(), Some(has_errors.into()), "{report:#?}");
     report.findings
+}
+
+/// The text that `doctor --report` writes inside a host. Only its owner may read the file, and it is never overwritten.
+pub(crate) async fn bug_report(test: &TestCluster, host: &str) -> String {
+    let path = test.dir().join("report.txt");
+    let host = test.cluster().host(host).unwrap();
+    let mut command = host.command([shoal_program()]);
+    command.arg(format!("--host=unix://{}", host.socket().display()));
+    command.args(["doctor", "--report"]).arg(&path);
+    let output = command.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(!command.output().await.unwrap().status.success());
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::remove_file(path).unwrap();
+    text
+}
+
+/// Checks that the bug report of a host has each of `parts`.
+async fn reports(test: &TestCluster, host: &str, parts: &[&str]) {
+    let report = bug_report(test, host).await;
+    for part in parts {
+        assert!(report.contains(part), "{part}: {report}");
+    }
 }
 
 /// Waits until the warnings and errors on `host` are exactly these. Each is the start of `STATUS CHECK: MESSAGE; FIX`,
@@ -89,6 +114,8 @@ fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
         let status = |check| &*found.iter().find(|finding| finding.check == check).unwrap().status;
         assert_eq!(status("kernel"), "ok");
         assert_ne!(status("daemon"), "ok");
+        reports(test, "manager1", &["ok       kernel", "Missing: the daemon can't be reached"])
+            .await;
     });
 }
 
@@ -120,6 +147,7 @@ fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
             .await;
         finds(test, "manager1", &[], &[]).await;
         finds(test, "worker1", &[], &[]).await;
+        reports(test, "worker1", &["is-manager=false", "\nweb.", "Missing: only a manager"]).await;
         let found = doctor(test, "manager1", &[]).await;
         for check in ["quorum", "nodes", "versions", "certificates", "paths"] {
             assert!(found.iter().any(|it| it.check == check && it.status == "ok"), "{found:#?}");
@@ -136,5 +164,6 @@ fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
         test.cluster_mut().host_mut("worker1").unwrap().kill().await.unwrap();
         test.wait_status("worker1", "Down").await;
         finds(test, "manager1", &[], &["error nodes: `worker1` is down…node rm worker1"]).await;
+        reports(test, "manager1", &["`worker1` is down", "state=down  role=worker"]).await;
     });
 }

@@ -1,7 +1,9 @@
 //! Callers that may not write. The read-only socket shows what discovery needs, and nothing that may hold a password.
 //! The read-only dashboard also shows environments and logs, but nothing about the data of a secret.
+//! The file of `shoal doctor --report` shows less than either, not even labels.
 
-use crate::harness::{TestCluster, eventually, with_cluster};
+use crate::doctor::bug_report;
+use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
 use crate::socket::{request_at, request_with};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::collections::BTreeSet;
@@ -40,13 +42,67 @@ const OBJECTS: &str = r#"
     soon failed; soon probed
 "#;
 
+/// Flags of the daemon with a password, and with the word `sesame` where a reader may see it.
+const DAEMON_FLAGS: [&str; 4] =
+    ["--http-proxy", "http://sesame:hunter2@127.0.0.1:1", "--label", "key=sesame"];
+
+/// Adds the places that a reader may see or can't ask for, and shows that the daemon repeats the markers.
+const MORE_OBJECTS: &str = r#"
+    shoal node update --label-add key=sesame manager1
+    shoal svc update -d --label-add key=sesame --container-label-add key=sesame \
+        --label-add 'traefik.http.middlewares.login.basicauth.users=me:$apr1$sesame' web
+    echo 'me:$apr1$sesame' | docker secret create users -
+    shoal svc update -d --route-add 'login.test:80,basic-auth=users,header=X-Key:sesame' web
+    shoal alert add --quotes http://127.0.0.1:1/sesame
+    echo 'services: {idle: {image: busybox, deploy: {replicas: 0}}}' |
+        shoal stack deploy -d --resolve-image never --message sesame -c - released
+    echo RESTIC_PASSWORD=sesame | docker secret create state -
+    shoal swarm backup --secret state --to /dev/null/sesame || true
+    shoal swarm update --autolock=true
+    shoal doctor | grep sesame
+    shoal events --since 1 --until 0s --filter type=stack | grep sesame
+    # The report has only the latest events, so these come last.
+    docker exec web echo hunter2; docker stop web
+    docker run --name labelled --label key=sesame --label version=sesame --label signal=sesame busybox true
+    docker volume create --label key=sesame labelled
+    docker network create --label key=sesame labelled
+"#;
+
+/// Checks that a bug report names the objects, and has none of the passwords, tokens and keys, also not in Base64.
+async fn check_bug_report(test: &TestCluster) {
+    test.shoal_script(MORE_OBJECTS).await;
+    let mut secrets = vec![PASSWORD.to_owned(), "sesame".to_owned()];
+    for command in ["join-token -q manager", "join-token -q worker", "swarm unlock-key -q"] {
+        secrets.push(test.shoal("manager1", command).await.trim().to_owned());
+    }
+    let report = bug_report(test, "manager1").await;
+    assert!(!report.contains("Missing:"), "{report}");
+    let shown = "has-http-proxy kind=backup_late state=failed failed-backup= has-basic-auth has-forward-auth \
+        exec_start name=labelled name=released autolock=true";
+    for word in shown.split_whitespace() {
+        assert!(report.contains(word), "{word}: {report}");
+    }
+    for secret in secrets {
+        // Base64 turns three bytes into four letters, so a text has three forms, depending on where it begins.
+        let encoded = (0..3).map(|skipped| {
+            let rest = &secret.as_bytes()[skipped..];
+            BASE64_STANDARD.encode(&rest[..rest.len() / 3 * 3])
+        });
+        for form in encoded.chain([secret.clone()]) {
+            assert!(!report.contains(&form), "`{form}` of `{secret}`: {report}");
+        }
+    }
+}
+
 fn reader(test: &TestCluster) -> PathBuf {
     test.cluster().host("manager1").unwrap().socket().with_file_name("read-only/shoal.sock")
 }
 
 #[test]
-fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
-    with_cluster(1, 0, async |test| {
+fn root_no_password_reaches_a_reader_on_any_route_or_a_bug_report() {
+    with_hosts(1, 0, &DAEMON_FLAGS, async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(1).await;
         test.shoal_script(OBJECTS).await;
         let reader = reader(test);
         let admin = test.cluster().host("manager1").unwrap().socket();
@@ -92,6 +148,7 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
         };
         assert!(tail("wrong").1.contains("create"), "{:?}", tail("wrong"));
         assert_eq!(tail("echo"), tail("wrong"));
+        check_bug_report(test).await;
     });
 }
 

@@ -16,7 +16,8 @@
 //!   `connection::managers` finds a manager that answers, among those that `connection::roster` has stored.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
 //! * `archive` packs and unpacks the user's files.
-//! * `doctor` checks a daemon and its cluster without changing them. See docs/reference/doctor.md.
+//! * `doctor` checks a daemon and its cluster without changing them, and writes the file for a bug report. See
+//!   docs/reference/doctor.md.
 //! * `machine` sets up servers over ssh, and keeps no state of its own. See docs/reference/machines.md.
 //! * [`server`] hands on the commands that only a Linux server runs.
 //! * `ui` is the dashboard's server. It keeps no state, and decides nothing about rights. `cli/build.rs` embeds the

@@ -185,6 +185,9 @@ pub(crate) struct DoctorArgs {
     /// Check only the machine that this command runs on, and ask no daemon
     #[arg(long)]
     pub(crate) machine: bool,
+    /// Write a file for a bug report, without secrets (default: shoal-report-DATE-TIME.txt)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["machine", "format"])]
+    pub(crate) report: Option<Option<PathBuf>>,
     #[command(flatten)]
     pub(crate) format: FormatArgs,
 }

@@ -1,7 +1,9 @@
 //! `shoal doctor`: checks a machine, its daemon and its cluster, and says how to fix what it finds.
 //!
 //! It changes nothing. A check that can't look is reported as skipped, never as passed or as a problem.
+//! `bug_report` writes the findings, and the state of the cluster, to a file.
 
+mod bug_report;
 mod cluster;
 mod daemon;
 mod paths;
@@ -31,16 +33,16 @@ pub(crate) async fn run(
     examine: Option<Examine>,
 ) -> Result<()> {
     config::choose_dir(flags.config.as_deref());
+    if let Some(path) = args.report {
+        let client = Client::new(flags)?;
+        return bug_report::write(&client, of_daemon(&client, examine), path).await;
+    }
     let format = args.format.format.as_deref().map(Format::parse).transpose()?;
     let mut report = if args.machine {
         let examine = examine.ok_or_else(|| CliError::needs_server("doctor --machine"))?;
         Report { findings: examine(None).findings }
     } else {
-        let client = Client::new(flags)?;
-        match client.dialer.remote_shoal("doctor --format json") {
-            Some(ssh) => through_ssh(ssh, &client).await?,
-            None => Report { findings: everything(&client, examine).await },
-        }
+        of_daemon(&Client::new(flags)?, examine).await?
     };
     report.findings.sort_by_key(|finding| finding.check);
     print(&match format {
@@ -50,9 +52,17 @@ pub(crate) async fn run(
     if report.has_errors() { Err(CliError::Exit(EXIT_ERRORS)) } else { Ok(()) }
 }
 
+/// Checks the client's daemon, with its machine and its cluster.
+async fn of_daemon(client: &Client, examine: Option<Examine>) -> Result<Report> {
+    match client.dialer.remote_shoal("doctor --format json") {
+        Some(ssh) => through_ssh(ssh, client).await,
+        None => Ok(Report { findings: everything(client, examine).await }),
+    }
+}
+
 /// The machine to check is the daemon's, so `doctor` runs there.
 async fn through_ssh(mut ssh: tokio::process::Command, client: &Client) -> Result<Report> {
-    let output = ssh.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let output = ssh.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
     let output = output.map_err(CliError::io("run `ssh`"))?.wait_with_output().await;
     let output = output.map_err(CliError::io("run `ssh`"))?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
