@@ -6,6 +6,7 @@ mod circles;
 mod errors;
 mod imports;
 mod profiles;
+mod promises;
 mod purity;
 mod traits;
 
