@@ -130,6 +130,8 @@ objects! {
         at: String,
         /// The start of the id of restic's snapshot.
         snapshot: String,
+        /// When that backup was made. Null if the cluster no longer remembers it.
+        backup_at: Option<String>,
         #[serde(rename = "NodeID")]
         node_id: String,
         node: String,

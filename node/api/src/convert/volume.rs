@@ -103,7 +103,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         last_rehearsal: rehearsals
             .last_success
             .as_ref()
-            .map(|it| write_proof(it, name(it.node_id))),
+            .map(|it| write_proof(&volume, it, name(it.node_id))),
         failed_rehearsal: rehearsals.last_failure.as_ref().map(write_failed_rehearsal),
         checks: write_checks(&status.backups.checks),
         operation: status
@@ -203,11 +203,16 @@ pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
     }
 }
 
-fn write_proof(proof: &Proof, node: String) -> restore::PassedRehearsal {
+fn write_proof(volume: &Volume, proof: &Proof, node: String) -> restore::PassedRehearsal {
+    let known = volume.backup_history().known;
+    // Both have only the start of the snapshot's id, and either may have more of it.
+    let backup =
+        known.iter().find(|it| it.is(&proof.snapshot) || it.snapshot.starts_with(&proof.snapshot));
     restore::PassedRehearsal {
         id: proof.id.to_string(),
         at: rfc3339(proof.at),
         snapshot: proof.snapshot.clone(),
+        backup_at: backup.map(|it| rfc3339(it.at)),
         node_id: proof.node_id.to_string(),
         node,
         took_ms: millis(proof.took),
