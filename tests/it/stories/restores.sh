@@ -184,14 +184,16 @@ STACK
     shoal volume backup shop_data
     settled shop_data shop_wal
 
+    shoal save -o busybox.tar busybox
     wipe
+    shoal load -i busybox.tar
     shoal swarm restore --key-file state.key state.bak
     local old
     old=$(shoal node ls -q | grep -v "$(shoal info -f '{{.Swarm.NodeID}}')" || true)
     # shellcheck disable=SC2086 # There may be several nodes.
     [ -z "$old" ] || shoal node rm --force $old
     refused '--prefer newest' shoal volume restore --all --from "$RESTIC_REPOSITORY"
-    shoal volume restore --all --from "$RESTIC_REPOSITORY" --prefer newest
+    has 'serves again' shoal volume restore --all --from "$RESTIC_REPOSITORY" --prefer newest
     is 'newest newest' marks shop_data shop_wal
     has 'left as it is' shoal volume restore --all --from "$RESTIC_REPOSITORY"
 

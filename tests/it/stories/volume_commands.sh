@@ -62,6 +62,15 @@ soon is 'kept kept' shoal svc exec shop_db cat /data/file /wal/file
 refused 'together with `shop_data`' shoal volume reset shop_wal
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has '`shop_wal.aside-2`' shoal volume reset --force shop_wal
+is 1/1 replicas shop_db
+
+# A command that replaces data fails if the service does not come up on the new data.
+create picky --restart-delay 100ms --mount source=picky,target=/data busybox sh -c 'sleep 1000'
+soon shoal svc exec picky touch /data/file
+shoal svc update --args "sh -c 'cat /data/file && sleep 1000'" picky
+refused "can't open '/data/file'" shoal volume reset picky
+shoal svc rm picky
+soon shoal volume rm --cluster picky
 has 'secret shop_backup stays' shoal stack rm shop
 is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true
 shoal volume prune -af

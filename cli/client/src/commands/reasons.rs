@@ -131,7 +131,8 @@ fn is_waiting(progress: &Progress) -> bool {
     progress.phase == Phase::Converging && progress.rolled_back.is_none()
 }
 
-async fn describe_failure(client: &Client, task: &TaskFailure) -> String {
+/// The error of a task with the end of its log, to follow the task's name.
+pub(super) async fn describe_failure(client: &Client, task: &TaskFailure) -> String {
     let mut log = Vec::new();
     // The error is worth showing with any part of the log, or none.
     drop(tokio::time::timeout(LOG_WAIT_MAX, read_log(client, task, &mut log)).await);

@@ -18,7 +18,7 @@ pub(crate) async fn move_away(client: &Client, node_id: &str) -> Result<()> {
         let name = &volume.node;
         let moved = match &volume.operation {
             Some(begun) => follow::operation(client, &volume, &begun.id).await,
-            None => replace::move_to(client, &volume, None, false).await,
+            None => replace::move_to(client, &volume, None, false).await.map(drop),
         };
         moved.map_err(|error| {
             CliError::Refused(format!("{error}\nNode `{name}` is not drained."))

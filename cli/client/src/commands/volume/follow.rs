@@ -35,10 +35,10 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<Volume> {
 }
 
 /// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work were done.
-pub(super) async fn interruptible(
-    work: impl Future<Output = Result<()>>,
+pub(super) async fn interruptible<T>(
+    work: impl Future<Output = Result<T>>,
     hint: &str,
-) -> Result<()> {
+) -> Result<T> {
     let done = until_interrupted(work).await;
     if matches!(done, Err(CliError::Exit(INTERRUPTED))) {
         eprintln!("\nWhat has begun goes on, and `shoal volume ls --cluster` shows it. {hint}");

@@ -1,6 +1,7 @@
 //! `shoal volume …`
 
 mod backup;
+mod comeback;
 mod copies;
 pub(super) mod drain;
 mod follow;
@@ -20,6 +21,7 @@ use crate::error::{CliError, Result};
 use crate::render::list::{self, Column};
 use crate::render::{disk_usage, human, volumes};
 use crate::spec::parse;
+use comeback::await_services;
 use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::volume::{INSPECT, LIST, REMOVE, SET_ASIDE};
@@ -73,17 +75,17 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
             })
             .await
         }
-        VolumeCommand::Move { target, node } => replace::move_volume(client, &target, node).await,
+        VolumeCommand::Move { target, node } => await_services(client, replace::move_volume(client, &target, node).await?).await,
         VolumeCommand::Backup(args) => backup::back_up(client, &args).await,
         VolumeCommand::Backups(args) => restore::list_backups(client, &args).await,
-        VolumeCommand::Restore(args) => restore::restore(client, &args).await,
+        VolumeCommand::Restore(args) => await_services(client, restore::restore(client, &args).await?).await,
         VolumeCommand::Fetch(args) => restore::fetch(client, &args).await,
         VolumeCommand::Verify(args) => verify::verify(client, &args).await,
         VolumeCommand::Update(args) => copies::update(client, &args).await,
-        VolumeCommand::Failover(args) => replace::fail_over(client, &args).await,
+        VolumeCommand::Failover(args) => await_services(client, replace::fail_over(client, &args).await?).await,
         VolumeCommand::Acknowledge { volume } => replace::acknowledge(client, &volume).await,
-        VolumeCommand::Adopt(args) => replace::adopt(client, args).await,
-        VolumeCommand::Reset(args) => replace::reset(client, &args).await,
+        VolumeCommand::Adopt(args) => await_services(client, replace::adopt(client, args).await?).await,
+        VolumeCommand::Reset(args) => await_services(client, replace::reset(client, &args).await?).await,
         VolumeCommand::Cancel { volume } => replace::cancel(client, &volume).await,
     }
 }

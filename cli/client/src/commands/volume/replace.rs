@@ -1,4 +1,6 @@
 //! `volume move`, `failover`, `reset`, `adopt`, `acknowledge` and `cancel`.
+//!
+//! A function that follows operations returns the ids of the volumes whose operations it has seen to their end.
 
 use super::follow::{self, find, how_to_cancel, interruptible, new_id};
 use crate::args::volume::{AdoptArgs, PlaceFlags, ReplaceArgs, VolumeArg};
@@ -32,7 +34,7 @@ pub(super) async fn move_volume(
     client: &Client,
     args: &VolumeArg,
     node: Option<String>,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let volume = find(client, &args.volume).await?;
     interruptible(move_to(client, &volume, node, args.detach), &how_to_cancel(&args.volume)).await
 }
@@ -43,7 +45,7 @@ pub(super) async fn move_to(
     volume: &Volume,
     node: Option<String>,
     detach: bool,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let place = PlaceFlags { node, node_is_off: false, force: false };
     let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let id = start(client, volume, OperationKind::Move, &place).await?;
@@ -56,7 +58,7 @@ pub(super) async fn follow_all(
     (volume, id): (&Volume, &str),
     before: &[Volume],
     detach: bool,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let all = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let began = all.iter().filter_map(latest).find(|(own, _)| *own == id).map(|(_, at)| at);
     let mut others = Vec::new();
@@ -67,13 +69,15 @@ pub(super) async fn follow_all(
         }
     }
     if detach {
-        return Ok(());
+        return Ok(Vec::new());
     }
     follow::operation(client, volume, id).await?;
+    let mut ended = vec![volume.id.clone()];
     for (other, other_id) in others {
         follow::operation(client, other, other_id).await?;
+        ended.push(other.id.clone());
     }
-    Ok(())
+    Ok(ended)
 }
 
 /// The id and the start of the volume's operation, or else of its last one.
@@ -83,7 +87,7 @@ fn latest(volume: &Volume) -> Option<(&str, &str)> {
     running.or(ended.and_then(|ended| Some((&*ended.id, ended.started_at.as_deref()?))))
 }
 
-pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<()> {
+pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<Vec<String>> {
     let volume = find(client, &args.target.volume).await?;
     let is_wanted = |copy: &&StandbyCopy| {
         args.place.node.as_ref().is_none_or(|node| *node == copy.node || *node == copy.node_id)
@@ -101,7 +105,7 @@ pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<()>
     replace(client, &volume, OperationKind::Failover, args).await
 }
 
-pub(super) async fn reset(client: &Client, args: &ReplaceArgs) -> Result<()> {
+pub(super) async fn reset(client: &Client, args: &ReplaceArgs) -> Result<Vec<String>> {
     replace(client, &find(client, &args.target.volume).await?, OperationKind::Reset, args).await
 }
 
@@ -110,14 +114,14 @@ async fn replace(
     volume: &Volume,
     kind: OperationKind,
     args: &ReplaceArgs,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let id = start(client, volume, kind, &args.place).await?;
     let following = follow_all(client, (volume, &id), &before, args.target.detach);
     interruptible(following, &how_to_cancel(&args.target.volume)).await
 }
 
-pub(super) async fn adopt(client: &Client, args: AdoptArgs) -> Result<()> {
+pub(super) async fn adopt(client: &Client, args: AdoptArgs) -> Result<Vec<String>> {
     let AdoptArgs { from, node, node_is_off, force, target } = args;
     let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let request = Adoption { id: new_id()?, node, from, node_is_off, force };

@@ -33,14 +33,14 @@ pub(crate) async fn carry_out(
     match volume.rescue {
         Rescue::Move => {
             let found = follow::find(client, &volume.id).await?;
-            replace::move_to(client, &found, target, false).await
+            replace::move_to(client, &found, target, false).await.map(drop)
         }
         Rescue::Failover => {
             let args = ReplaceArgs {
                 place: place(volume.copy_node_id.clone()),
                 target: VolumeArg { detach: false, volume: volume.id.clone() },
             };
-            replace::fail_over(client, &args).await
+            replace::fail_over(client, &args).await.map(drop)
         }
         Rescue::Restore => {
             let args = RestoreArgs {
@@ -53,7 +53,7 @@ pub(crate) async fn carry_out(
                 detach: false,
                 volume: Some(volume.id.clone()),
             };
-            restore::restore(client, &args).await
+            restore::restore(client, &args).await.map(drop)
         }
         Rescue::Emptied | Rescue::PerNode | Rescue::Stranded => Ok(()),
     }

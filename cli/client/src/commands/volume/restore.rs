@@ -71,7 +71,8 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
     print(&list::render(&rows, COLUMNS, &[], &style)?)
 }
 
-pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<()> {
+/// Returns the ids of the volumes that are restored, unless it was not to wait for that.
+pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<Vec<String>> {
     let mut request = NewRestore {
         id: new_id()?,
         volume: args.volume.clone(),
@@ -147,20 +148,22 @@ async fn await_all(
     args: &RestoreArgs,
     before: &[Volume],
     restores: Restores,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let is_in_doubt = restores.refused.iter().any(|error| error.code == ErrorCode::ChoiceNeeded);
     let mut errors = Vec::from_iter(restores.refused.into_iter().map(|error| error.message));
     if is_in_doubt {
         errors.push(if args.all { HOW_TO_CHOOSE_ALL } else { HOW_TO_CHOOSE }.to_owned());
     }
+    let mut restored = Vec::new();
     for begun in restores.begun.iter().filter(|_| !args.detach) {
         let new = Volume { id: begun.volume_id.clone(), ..Volume::default() };
         let volume = before.iter().find(|volume| volume.id == new.id).unwrap_or(&new);
-        errors.extend(
-            follow::operation(client, volume, &begun.id).await.err().and_then(|err| err.text()),
-        );
+        match follow::operation(client, volume, &begun.id).await {
+            Ok(()) => restored.push(begun.volume_id.clone()),
+            Err(error) => errors.extend(error.text()),
+        }
     }
-    if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
+    if errors.is_empty() { Ok(restored) } else { Err(CliError::Several(errors.join("\n"))) }
 }
 
 pub(super) async fn fetch(client: &Client, args: &FetchArgs) -> Result<()> {

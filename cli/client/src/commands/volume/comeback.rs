@@ -1,0 +1,127 @@
+//! After a volume has got other data or another node: waits until the services that use it serve again.
+//!
+//! Only the tasks on the volume's node count, because a service's other replicas may have troubles of their own.
+
+use super::follow::{find, interruptible};
+use crate::client::Client;
+use crate::commands::reasons::describe_failure;
+use crate::commands::tasks;
+use crate::error::{CliError, Result};
+use crate::wait::{Changes, Look, retry, wait_until};
+use shoal_wire::docker::task::{Task, TaskState};
+use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+/// A task that has no node after this time is held back by something else, such as a paused node or another volume.
+const PLACEMENT_MAX: Duration = Duration::from_secs(5);
+/// A database that replays a long log can take minutes to start.
+const START_MAX: Duration = Duration::from_secs(600);
+
+/// Where a service stands on one node.
+#[derive(Debug, PartialEq, Eq)]
+enum Standing {
+    Serving,
+    /// It wants no task there, as a job between its runs.
+    Idle,
+    Starting,
+    Unplaced,
+}
+
+/// Waits for the services of the volumes with these ids, and fails if one of their tasks does. A task that can't be
+/// placed is only a warning, because a recovery restores the volumes first and lets tasks start afterwards.
+pub(super) async fn await_services(client: &Client, volume_ids: Vec<String>) -> Result<()> {
+    let waiting = async {
+        let mut users = BTreeSet::new();
+        for id in &volume_ids {
+            let volume = find(client, id).await?;
+            for slot in &volume.used_by {
+                let service = slot.split_once('.').map_or(slot.as_str(), |(service, _)| service);
+                users.insert((service.to_owned(), volume.node_id.clone()));
+            }
+        }
+        let began = Instant::now();
+        for (service, node_id) in &users {
+            await_service(client, service, node_id, began).await?;
+        }
+        Ok(())
+    };
+    interruptible(waiting, "The data is in place, and its tasks are starting.").await
+}
+
+async fn await_service(
+    client: &Client,
+    service: &str,
+    node_id: &str,
+    began: Instant,
+) -> Result<()> {
+    let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
+    let look = async || {
+        let progress = client.v1(&PROGRESS, &[service]).send().await?;
+        Ok((progress, tasks::fetch(client, &filters).await?))
+    };
+    let explain = format!("`shoal svc explain {service}` says why");
+    // A failure that the first look finds may be the very reason for a restore.
+    let mut earlier_failure = None;
+    let mut is_announced = false;
+    wait_until(Changes::watch(client, "service,task", Some(service)).await, async || {
+        let (progress, mut own) = match retry(client, &look).await {
+            // The service was removed, or the daemon is of 0.1.0 and can't tell.
+            Err(error) if error.is_not_found() => return Ok(Look::Done(())),
+            answer => answer?,
+        };
+        own.retain(|task| task.node_id == node_id);
+        let failed_at = progress.last_failure.as_ref().map(|failure| failure.at.clone());
+        let is_new = *earlier_failure.get_or_insert_with(|| failed_at.clone()) != failed_at;
+        if let Some(failure) = &progress.last_failure
+            && (is_new || progress.phase == Phase::Failed)
+            && own.iter().any(|task| task.name == failure.name)
+        {
+            let how = describe_failure(client, failure).await;
+            return Err(CliError::NotConverged(format!(
+                "the data is in place, but task `{}` {how}Next: `shoal svc logs {service}` has the whole log.",
+                failure.name
+            )));
+        }
+        match standing(&progress, &own) {
+            Standing::Idle => {}
+            Standing::Serving => eprintln!("Service `{service}` serves again."),
+            Standing::Unplaced if began.elapsed() > PLACEMENT_MAX => {
+                eprintln!("WARNING: the data is in place, but service `{service}` can't start yet: {explain}");
+            }
+            Standing::Starting if began.elapsed() > START_MAX => {
+                return Err(CliError::NotConverged(format!(
+                    "the data is in place, but service `{service}` is still not ready: {explain}"
+                )));
+            }
+            Standing::Starting | Standing::Unplaced => {
+                if !std::mem::replace(&mut is_announced, true) {
+                    eprintln!("{service}: waiting until it serves");
+                }
+                return Ok(if progress.phase == Phase::Settling { Look::Soon } else { Look::Pending });
+            }
+        }
+        Ok(Look::Done(()))
+    })
+    .await
+}
+
+/// `own` are the service's tasks on the volume's node. The API shows a task as running only while it is ready.
+fn standing(progress: &Progress, own: &[Task]) -> Standing {
+    let is_wanted = |task: &&Task| {
+        matches!(task.desired_state, TaskState::Ready | TaskState::Running)
+            && !matches!(
+                task.status.state,
+                TaskState::Complete | TaskState::Failed | TaskState::Rejected
+            )
+    };
+    let wanted = Vec::from_iter(own.iter().filter(is_wanted));
+    let all_run = wanted.iter().all(|task| task.status.state == TaskState::Running);
+    match progress.phase {
+        Phase::Converged if wanted.is_empty() => Standing::Idle,
+        Phase::Settling => Standing::Starting,
+        _ if wanted.is_empty() => Standing::Unplaced,
+        _ if all_run => Standing::Serving,
+        _ => Standing::Starting,
+    }
+}
