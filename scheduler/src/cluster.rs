@@ -196,8 +196,9 @@ impl Cluster {
         Some((index, self.node(index)))
     }
 
-    pub(crate) fn node_name(&self, id: NodeId) -> String {
-        self.node_by_id(id).map_or_else(|| id.to_string(), |(_, node)| node.name())
+    /// `None` if the node was removed.
+    pub(crate) fn node_name(&self, id: NodeId) -> Option<String> {
+        self.node_by_id(id)?.1.node().map(Node::display_name)
     }
 
     /// The nodes of the cluster in id order.

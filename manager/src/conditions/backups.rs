@@ -93,9 +93,9 @@ pub(super) fn not_backed_up(
         state.nodes().filter_map(|node| state.volume_by_name(node.id, &volume.name));
     namesakes.find(|other| writer(other).is_some()).filter(|first| first.id == volume.id)?;
     let reason = format!(
-        "service `{service}` writes volume `{}` on `{}`, and nothing backs that up",
+        "service `{service}` writes volume `{}` on {}, and nothing backs that up",
         volume.name,
-        state.node_name(volume.node_id)
+        state.place(volume.node_id)
     );
     let command = format!("shoal volume backup {} --to URL", arguments::volume(state, volume));
     let finding = about.warning(Kind::NotBackedUp, &reason, &command);

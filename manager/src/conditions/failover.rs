@@ -96,10 +96,10 @@ fn writes_set_aside(
         None => "all its data".to_owned(),
     };
     let reason = format!(
-        "volume `{}` failed over at {}, and {lost} is only on node `{}`",
+        "volume `{}` failed over at {}, and {lost} is only on {}",
         volume.name,
         failover.at.format("%F %T UTC"),
-        inputs.state.node_name(failover.from)
+        inputs.state.node_in_words(failover.from)
     );
     let command = format!("shoal volume acknowledge {argument}");
     Some(about.warning(Kind::WritesSetAside, &reason, &command).graded(Severity::Notice, true))

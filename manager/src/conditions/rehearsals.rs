@@ -12,7 +12,7 @@ const DELAY_MIN: Duration = Duration::from_secs(600);
 pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Option<Finding> {
     let period = volume.rehearsal_period()?;
     let rehearsals = &volume.status.rehearsals;
-    let what = format!("volume `{}` on `{}`", volume.name, inputs.state.node_name(volume.node_id));
+    let what = format!("volume `{}` on {}", volume.name, inputs.state.place(volume.node_id));
     let reason = if rehearsals.last_failure.is_some() {
         format!("the last rehearsal of a backup of {what} has failed")
     } else {

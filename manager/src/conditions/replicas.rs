@@ -150,7 +150,7 @@ impl<'a> Place<'a> {
             return Some(Cause::from(&whole));
         }
         if let Some(node_id) = newest.node_id.filter(|_| !self.is_node_up(newest)) {
-            return Some(Cause::Own(format!("node `{}` is down", self.state.node_name(node_id))));
+            return Some(Cause::Own(format!("{} is down", self.state.node_in_words(node_id))));
         }
         let mut tried = [newest].into_iter().chain(self.last_end(newest));
         let error = tried.find(|task| !task.status.err.is_empty()).map(|it| it.status.err.clone());

@@ -24,7 +24,7 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
         return findings;
     }
     let argument = arguments::volume(inputs.state, volume);
-    let what = format!("volume `{}` on `{}`", volume.name, inputs.state.node_name(volume.node_id));
+    let what = format!("volume `{}` on {}", volume.name, inputs.state.place(volume.node_id));
     let command = format!("shoal volume backup {argument}");
     let is_node_down = is_node_down(inputs, volume);
     let protected = Protected { about: &about, what: &what, command: &command, is_node_down };

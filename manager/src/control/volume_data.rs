@@ -431,8 +431,8 @@ pub(crate) fn creation(
         return Err(Failure::new(
             ErrorCode::AlreadyExists,
             format!(
-                "volume `{name}` exists on node `{}`: restore into it without `--as`, or choose another name",
-                state.node_name(other.node_id)
+                "volume `{name}` exists on {}: restore into it without `--as`, or choose another name",
+                state.node_in_words(other.node_id)
             ),
         ));
     }

@@ -349,6 +349,18 @@ impl State {
         node.map_or_else(|| id.to_string(), |node| node.display_name())
     }
 
+    /// A node as the place of something: its name in backticks, or "a removed node", whose name nobody keeps.
+    pub(crate) fn place(&self, id: NodeId) -> String {
+        let node = self.node(id);
+        node.map_or_else(|| "a removed node".to_owned(), |it| format!("`{}`", it.display_name()))
+    }
+
+    /// Like [`Self::place`], with the word "node" before a name.
+    pub(crate) fn node_in_words(&self, id: NodeId) -> String {
+        let place = self.place(id);
+        if self.node(id).is_some() { format!("node {place}") } else { place }
+    }
+
     /// The volumes that a slot is bound to.
     pub fn volumes_bound_to(&self, slot: SlotKey) -> impl Iterator<Item = &Arc<Volume>> {
         self.indexes

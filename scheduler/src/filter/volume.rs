@@ -22,8 +22,8 @@ const NODES_NAMED_MAX: usize = 5;
 impl<'a> VolumeFilter<'a> {
     pub(super) fn new(cluster: &Cluster, request: &'a TaskRequest) -> Self {
         let homes = cluster.volumes.homes(request).into_iter().map(|home| {
-            let named = home.nodes.iter().take(NODES_NAMED_MAX);
-            let names = named.map(|id| format!("`{}`", cluster.node_name(*id))).collect();
+            let named = home.nodes.iter().filter_map(|id| cluster.node_name(*id));
+            let names = named.take(NODES_NAMED_MAX).map(|name| format!("`{name}`")).collect();
             (home, names)
         });
         let homes: Vec<_> = homes.collect();
@@ -51,11 +51,15 @@ impl Filter for VolumeFilter<'_> {
         let TaskRequest { service_name: service, slot, .. } = self.request;
         let places = self.homes.iter().map(|(home, nodes)| {
             let volume = home.volume;
-            let nodes = nodes.join(" or ");
-            if home.is_own {
-                format!("volume `{volume}` of slot `{service}.{slot}` is on node {nodes}")
+            let nodes = if nodes.is_empty() {
+                "a removed node".to_owned()
             } else {
-                format!("volume `{volume}` already exists on node {nodes}")
+                format!("node {}", nodes.join(" or "))
+            };
+            if home.is_own {
+                format!("volume `{volume}` of slot `{service}.{slot}` is on {nodes}")
+            } else {
+                format!("volume `{volume}` already exists on {nodes}")
             }
         });
         let places = places.collect::<Vec<_>>().join(", ");
@@ -78,12 +82,12 @@ pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> St
     } else if answers && !volume.status.awaits_data {
         format!("move the volume to a node that can: `shoal volume move {name} NODE`")
     } else if volume.whole_copies().next().is_some() {
-        format!("go on with a standby copy: `shoal volume failover {name}{flag}`")
+        format!("fail over to a standby copy: `shoal volume failover {name}{flag}`")
     } else if volume.policy.backup.is_some() {
-        format!("go on with a backup: `shoal volume restore {name}{flag}`")
+        format!("restore its last backup: `shoal volume restore {name}{flag}`")
     } else {
         format!(
-            "go on with a backup, by `shoal volume restore {name} --from URL{flag}`, or with an empty volume, by \
+            "restore a backup with `shoal volume restore {name} --from URL{flag}`, or start with an empty volume with \
              `shoal volume reset {name}{flag}`"
         )
     };

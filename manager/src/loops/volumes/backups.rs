@@ -107,17 +107,17 @@ pub(super) fn outcome<T: Clone>(
     if let Err(err) = inputs.state.volume_credentials(repository) {
         return Some(Err(ReportedError::of(&err)));
     }
-    let holder = inputs.state.node_name(volume.node_id);
+    let holder = inputs.state.node_in_words(volume.node_id);
     let lacks_data =
         inputs.report(volume, volume.node_id).is_some_and(|report| report.held.is_none());
     if lacks_data && volume.status.operation.is_none() {
         return Some(Err(ReportedError::new(format!(
-            "node `{holder}` does not have the volume's data"
+            "{holder} does not have the volume's data"
         ))));
     }
     let left = inputs.grace_left(volume.node_id, HOLDER_GRACE)?;
     if left.is_zero() {
-        return Some(Err(ReportedError::new(format!("node `{holder}` does not answer"))));
+        return Some(Err(ReportedError::new(format!("{holder} does not answer"))));
     }
     pass.wake_after(left);
     None

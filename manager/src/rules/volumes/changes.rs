@@ -184,9 +184,9 @@ pub(crate) fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> 
     } else if volume.status.awaits_data {
         Some("it has no data".to_owned())
     } else {
-        let holder = state.node(volume.node_id).filter(|node| !node.is_down());
-        holder
-            .is_none()
-            .then(|| format!("its node `{}` does not answer", state.node_name(volume.node_id)))
+        let Some(holder) = state.node(volume.node_id) else {
+            return Some("its node was removed from the cluster".to_owned());
+        };
+        holder.is_down().then(|| format!("its node `{}` does not answer", holder.display_name()))
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn stranded(state: &State, volume: &Volume) -> Vec<String> {
         } else {
             format!("{}, which makes it empty", command("reset"))
         };
-        let holder = state.node_name(other.node_id);
+        let holder = state.place(other.node_id);
         format!(
             "Volume `{name}` is still on {holder}, and no task that mounts it can start on {node}: run {way_out}."
         )

@@ -99,7 +99,7 @@ pub(crate) struct Warning {
 /// Why the volume's record can't be trusted, and the way out.
 pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
     let name = &volume.name;
-    let holder = state.node_name(volume.node_id);
+    let holder = state.node_in_words(volume.node_id);
     let argument = || arguments::volume(state, volume);
     let is_own = |(node, found): &(&Node, &FoundData)| {
         volume.status.doubt.is_some()
@@ -118,7 +118,7 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
         return Some(Warning {
             reason: format!(
                 "node `{place}` has data of volume `{name}` with {epoch}, while the cluster's record has epoch {} on \
-                 node `{holder}`",
+                 {holder}",
                 volume.epoch
             ),
             fix: format!(
@@ -131,7 +131,7 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
     }
     let (reason, fix) = match volume.status.doubt? {
         Doubt::Unknown => (
-            format!("node `{holder}` has volume `{name}`, which the recovered state did not know"),
+            format!("{holder} has volume `{name}`, which the recovered state did not know"),
             format!(
                 "keep it by `shoal volume adopt {0}`, or make it a local volume by `shoal volume rm --cluster {0}`",
                 argument()
