@@ -1,6 +1,7 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
 use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed};
+use crate::rules::volumes::changes::has_orphaned_command;
 use crate::rules::{arguments, preview};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
@@ -57,7 +58,9 @@ pub(super) fn of_volume(
     let is_starting = policy.before.is_some()
         && backups.last_success.is_none()
         && backups.first_tried_at.is_some_and(|at| inputs.now.since(at) < FIRST_BACKUP_GRACE);
-    let late = subject.late(backups, policy.schedule.as_ref(), inputs.now);
+    let late = subject.late(backups, policy.schedule.as_ref(), inputs.now).map(|late| {
+        if has_orphaned_command(inputs.state, volume) { subject.orphaned(argument) } else { late }
+    });
     vec![
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
         subject.damaged(&backups.checks),
@@ -133,6 +136,16 @@ impl Protected<'_> {
         let cancelled =
             failure.map(|_| warning(format!("the last backup of {what} was cancelled")));
         cancelled.map(|finding| finding.graded(Severity::Notice, true))
+    }
+
+    fn orphaned(&self, argument: &str) -> Finding {
+        let reason = format!(
+            "the backups of {} fail, because no service uses it any more, and their `before` command needs a task \
+             to run in; you can turn them off, which keeps the backups that exist",
+            self.what
+        );
+        let command = format!("shoal volume backup {argument} --off");
+        self.about.warning(Kind::BackupLate, &reason, &command)
     }
 
     fn damaged(&self, checks: &Checks) -> Option<Finding> {

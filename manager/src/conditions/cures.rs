@@ -4,7 +4,7 @@
 //! can offer it as a button. It loses no data, and the leader would accept its request in the state that it was derived
 //! from. A condition has none while its cure is already under way, or if a person has to look first.
 
-use crate::rules::volumes::changes::backup_obstacle;
+use crate::rules::volumes::changes::{backup_obstacle, has_orphaned_command};
 use crate::rules::volumes::rehearsal;
 use crate::store::State;
 use shoal_model::certificate::{Certificate, Source};
@@ -107,7 +107,7 @@ fn of_volume(state: &State, volume: &Volume, kind: Kind) -> Option<Cure> {
     let can_back_up = is_reachable && status.backups.wanted.is_none();
     match kind {
         Kind::NotBackedUp => Some(Cure::SetUpBackups),
-        Kind::BackupLate => can_back_up.then_some(Cure::BackUp),
+        Kind::BackupLate => (can_back_up && !has_orphaned_command(state, volume)).then_some(Cure::BackUp),
         Kind::BackupSplit => {
             (can_back_up && can_share_an_instant(state, volume)).then_some(Cure::BackUp)
         }

@@ -100,7 +100,12 @@ async fn run(
     let task = tasks
         .iter()
         .max_by_key(|task| task.mounts.iter().any(|mount| mount.name == volume && mount.writable));
-    let task = task.ok_or_else(|| failed(format!("no running task mounts volume `{volume}`")))?;
+    let task = task.ok_or_else(|| {
+        failed(format!(
+            "no running task mounts volume `{volume}`; start its service, or end the backups with \
+             `shoal volume backup {volume} --off`"
+        ))
+    })?;
     let give_up = async {
         match tokio::time::timeout(COMMAND_TIME_MAX, cancelled).await {
             Ok(()) => "the backup was given up".to_owned(),

@@ -70,8 +70,10 @@ soon shoal svc exec picky touch /data/file
 shoal svc update --args "sh -c 'cat /data/file && sleep 1000'" picky
 refused "can't open '/data/file'" shoal volume reset picky
 shoal svc rm picky
-soon shoal volume rm --cluster picky
+soon has 'This has not deleted its data on manager1' shoal volume rm --cluster picky
 has 'secret shop_backup stays' shoal stack rm shop
 is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true
+refused 'shoal volume backup shop_data --off' shoal volume backup shop_data
+soon has 'no service uses it any more' eval 'shoal status || true'
 shoal volume prune -af
 is kept cat "$(shoal volume inspect -f '{{.Mountpoint}}' shop_wal.aside-2)/file"

@@ -190,3 +190,11 @@ pub(crate) fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> 
         holder.is_down().then(|| format!("its node `{}` does not answer", holder.display_name()))
     }
 }
+
+/// Whether every backup must fail, because it begins with a command and no service is left whose task could run that.
+pub(crate) fn has_orphaned_command(state: &State, volume: &Volume) -> bool {
+    volume.policy.backup.as_ref().is_some_and(|policy| policy.before.is_some())
+        && state.volume_user(volume).is_none()
+        && !state.services().any(|service| service.spec.task.mount_of(&volume.name).is_some())
+        && volume.users(state.services().map(|service| &**service)).is_empty()
+}

@@ -337,8 +337,37 @@ impl EngineHandle {
     pub async fn volume_remove(&self, name: &str, force: bool) -> Result<()> {
         match self.engine.env.drivers.remove(name, force, self.author.clone()).await {
             Err(EngineError::NoSuch { .. }) if force => Ok(()),
+            Err(EngineError::Conflict { message }) => {
+                Err(EngineError::conflict(message + &self.how_to_free(name).await))
+            }
             other => other.map_err(no_such_volume),
         }
+    }
+
+    /// The way out for a volume that containers use, to follow Docker's words, which give only their ids.
+    async fn how_to_free(&self, name: &str) -> String {
+        let Ok(Ok(volume)) = self.engine.env.volumes.send(GetVolume(name.to_owned())).await else {
+            return String::new();
+        };
+        let mut stopped = Vec::new();
+        for id in &volume.used_by {
+            let Ok(user) = self.inspect(&id.to_string()).await else { continue };
+            if user.state.status.is_active() {
+                let fix = match user.config.owner.task() {
+                    Some(_) => "take the volume out of its service, or remove that service",
+                    None => "stop and remove it first",
+                };
+                return format!("; container `{}` is running with it: {fix}", user.name);
+            }
+            stopped.push(user.name.clone());
+        }
+        if stopped.is_empty() {
+            return String::new();
+        }
+        format!(
+            "; only stopped containers refer to it: remove them on this node with `shoal rm {}`",
+            stopped.join(" ")
+        )
     }
 
     /// Removes unused anonymous volumes; with filter `all=true` named ones too. Other filters: `label`, `label!`.

@@ -295,6 +295,7 @@ fn volumes() {
         assert!(entry_names(whole).await.contains(&"/data/mine".to_owned()));
         let in_use = engine.volume_remove("store", false).await.unwrap_err();
         assert!(in_use.to_string().contains(&id), "{in_use}");
+        assert!(in_use.to_string().contains("only stopped containers refer to it"), "{in_use}");
         let (_, _, output) = run(&engine, config).await;
         assert!(output.ends_with("mine\nseed\n"), "{output}");
         let mut bad = shell("true");

@@ -104,7 +104,8 @@ async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Resu
     if let Ok(Ok(volume)) = asked {
         let node = volume.node;
         message += &format!(
-            " on this node; the cluster has it on `{node}`: see `shoal volume inspect --cluster {name}`"
+            " on this node; the cluster has it on `{node}`: run the command there, for example with \
+             `--host ssh://USER@HOST`, or see `shoal volume inspect --cluster {name}`"
         );
     }
     Err(CliError::Daemon { status, code, message })
@@ -121,7 +122,12 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 
 async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
     for_each(names, async |name| {
+        // A volume that can't be found gets its error from the removal.
+        let found = client.v1(&INSPECT, &[name]).send().await.ok();
         client.v1(&REMOVE, &[name]).send().await?;
+        if let Some(volume) = found {
+            eprintln!("{}", volumes::forgotten(&volume));
+        }
         print(&format!("{name}\n"))
     })
     .await
