@@ -3,7 +3,7 @@
 use super::handler::{Call, Handler};
 use super::volume::local_volume;
 use super::volume_data::{
-    ReplaceError, await_silence, begin, check_holder, check_stamps, has_begun,
+    ReplaceError, await_node_silence, await_silence, begin, check_holder, check_stamps, has_begun,
 };
 use crate::rules::volumes::changes::operation;
 use crate::rules::volumes::placement::{UnfitNode, check_storage, mates};
@@ -222,16 +222,19 @@ fn set_aside_with(
 
 impl Handler for DeclareNodeOff {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let context = call.context;
+        await_node_silence(context, self.0).await;
         let decide = |state: &State| Ok((declaration(state, self.0)?, ()));
-        call.context.propose_decided(call.state, decide).await
+        context.propose_decided(&context.store.view(), decide).await
     }
 }
 
+/// As with `--node-is-off`, silence is enough. After a recovery, a silent node takes half a minute to count as down.
 pub(crate) fn declaration(state: &State, id: NodeId) -> Result<Vec<StoreAction>, Failure> {
     let mut node = Node::clone(state.node(id).ok_or_else(|| Failure::not_found("node", id))?);
-    if !node.is_down() {
+    if state.ready_node(id).is_some() {
         return Err(Failure::precondition(format!(
-            "node `{}` does not count as down: if you have just switched it off, try again in a few seconds",
+            "node `{}` still answers, so it is not off: if you have just switched it off, try again in a few seconds",
             node.display_name()
         )));
     }

@@ -94,11 +94,17 @@ impl Handler for ReplaceVolumeData {
     }
 }
 
+/// Works like [`await_node_silence`], for the holder of a volume.
 pub(super) async fn await_silence(context: &Context, id: VolumeId) {
-    let answers = || {
-        let state = context.store.view();
-        state.volume(id).is_some_and(|volume| state.ready_node(volume.node_id).is_some())
-    };
+    let holder = context.store.view().volume(id).map(|volume| volume.node_id);
+    if let Some(node_id) = holder {
+        await_node_silence(context, node_id).await;
+    }
+}
+
+/// Gives a node that is said to be off a moment to stop counting as ready.
+pub(super) async fn await_node_silence(context: &Context, id: NodeId) {
+    let answers = || context.store.view().ready_node(id).is_some();
     let end = Instant::now() + DOWN_WAIT_MAX;
     while answers() && Instant::now() < end {
         tokio::time::sleep(DOWN_PERIOD).await;

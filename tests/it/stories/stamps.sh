@@ -90,10 +90,10 @@ moved() {
     soon has 'shoal node declare-off' status
     soon has 'did not know' volume later '{{.Problem}}'
     docker service scale -d still=0
-    refused 'does not count as down' shoal node declare-off "$new"
+    refused 'so it is not off' shoal node declare-off "$new"
     for node in worker1 worker2; do on $node shoal volume prune -af; done
     is "$container" on "$still" containers still
-    soon shoal node declare-off "$lost"
+    shoal node declare-off "$lost"
     soon is '' on "$still" containers still
     is false volume still '{{.InDoubt}}'
 
