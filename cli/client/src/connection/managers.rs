@@ -39,6 +39,8 @@ const REFRESH_MAX: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_millis(2_500);
 const REASON_LINES_MAX: usize = 2;
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
+const IF_IT_IS_DEAD: &str = "\nIf a manager's machine is dead, containers on your other servers keep running. \
+    The guide \"My first server is dead\" has the steps: docs/guides/first-server-is-dead.md";
 
 type Finding = BoxFuture<'static, std::result::Result<Arc<Dialer>, Unanswered>>;
 type Chunks = BoxStream<'static, io::Result<Bytes>>;
@@ -418,7 +420,8 @@ impl Managers {
         failures: &BTreeMap<usize, CliError>,
     ) -> Unanswered {
         if let ([_], Some(error)) = (candidates, failures.get(&0)) {
-            return Unanswered(chain(error));
+            let is_silent = matches!(error, CliError::Connect { .. });
+            return Unanswered(chain(error) + if is_silent { IF_IT_IS_DEAD } else { "" });
         }
         let mut text = format!("no manager of the context `{}` can be used:", self.context);
         for (index, error) in failures {
@@ -435,7 +438,8 @@ impl Managers {
         }
         Unanswered(
             text + "\nIf a machine runs, try `ssh` to it by hand. Only the context's own may ask about a host \
-                    key or for a passphrase: for the others, `ssh` must know the host, and have the key in an agent.",
+                    key or for a passphrase: for the others, `ssh` must know the host, and have the key in an agent."
+                + IF_IT_IS_DEAD,
         )
     }
 }
