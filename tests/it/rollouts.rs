@@ -152,9 +152,10 @@ fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_log
         let logs = shoal("svc logs --raw say").await;
         assert_eq!(logs.lines().collect::<BTreeSet<_>>(), ["first", "second"].into(), "{logs}");
         shoal("svc update -d --args false say").await;
-        assert!(
-            test.refused("manager1", "svc run-now say").await.contains("run 3 ended as `failed`")
-        );
+        let said = test.refused("manager1", "svc run-now say").await;
+        for part in ["Run 3 of `say` is starting", "run 3 ended as `failed`", "svc logs say"] {
+            assert!(said.contains(part), "{said}");
+        }
 
         // Morocco's file has changes that no rule describes.
         for (zone, clock) in [("Asia/Kolkata", "T18:30:00Z"), ("Africa/Casablanca", ":00:00Z")] {

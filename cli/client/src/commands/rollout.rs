@@ -12,9 +12,10 @@ use crate::wait::{Changes, Look, retry, wait_until};
 use serde_json::{Value, json};
 use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::service::{
-    DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, RunState, STEER, SteerAction, SteerQuery,
+    DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, Run, RunState, STEER, SteerAction, SteerQuery,
 };
 use shoal_wire::v1::word;
+use std::io::IsTerminal as _;
 
 const VERSION_COLUMNS: &[Column] = &[
     ("VERSION", "Version"),
@@ -108,16 +109,21 @@ pub(super) async fn steer(
     converge::wait(client, &args.service, goal, args.quiet).await
 }
 
+/// `None` until the run has ended.
+fn duration(run: &Run) -> Option<String> {
+    let [start, end] = [&run.started_at, &run.ended_at].map(|at| human::parse(at.as_ref()?));
+    Some(format!("{:.1?}", end?.since(start?)))
+}
+
 pub(super) async fn runs(client: &Client, args: &HistoryArgs) -> Result<()> {
     let runs = client.v1(&RUNS, &[&args.service]).send().await?;
     let rows = runs.runs.iter().map(|run| {
-        let [start, end] = [&run.started_at, &run.ended_at].map(|at| human::parse(at.as_ref()?));
         json!({
             "Run": run.run,
             "Due": time(&run.due),
             "Trigger": if run.manual { "user" } else { "schedule" },
             "State": run.state,
-            "Duration": start.zip(end).map(|(start, end)| format!("{:.1?}", end.since(start))),
+            "Duration": duration(run),
         })
     });
     let next = runs.next.as_deref().and_then(time)
@@ -127,21 +133,32 @@ pub(super) async fn runs(client: &Client, args: &HistoryArgs) -> Result<()> {
 
 pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Result<()> {
     let number = client.v1(&RUN_NOW, &[service]).send().await?.run.unwrap_or_default();
-    print(&format!("{number}\n"))?;
+    // The bare number is for scripts.
+    if !std::io::stdout().is_terminal() {
+        print(&format!("{number}\n"))?;
+    }
+    let log = format!("`shoal svc logs {service}` shows what it has printed");
     if detach {
+        eprintln!("Run {number} of `{service}` is starting. `shoal svc runs {service}` shows how it ends, and {log}.");
         return Ok(());
     }
+    eprintln!("Run {number} of `{service}` is starting. Waiting for its end.");
     until_interrupted(async {
         let changes = Changes::watch(client, "service,task", Some(service)).await;
         wait_until(changes, async || {
             let runs = retry(client, || client.v1(&RUNS, &[service]).send()).await?.runs;
-            match runs.iter().find(|run| run.run == number).map(|run| run.state) {
+            let run = runs.iter().find(|run| run.run == number);
+            match run.map(|run| run.state) {
                 Some(RunState::Waiting | RunState::Running) => Ok(Look::Pending),
-                Some(RunState::Completed) => Ok(Look::Done(())),
+                Some(RunState::Completed) => {
+                    let took = run.and_then(duration).map(|it| format!(" in {it}"));
+                    eprintln!("Run {number} has completed{}. {log}.", took.unwrap_or_default());
+                    Ok(Look::Done(()))
+                }
                 state => {
                     let state = state.as_ref().map_or_else(|| "forgotten".to_owned(), word);
                     Err(CliError::NotConverged(format!(
-                        "job {service}: run {number} ended as `{state}`: see `shoal svc ps {service}`"
+                        "job {service}: run {number} ended as `{state}`\n{log}, and `shoal svc ps {service}` how its task has ended."
                     )))
                 }
             }
