@@ -8,11 +8,12 @@ use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::rollback::outdated_secret;
 use crate::rules::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
-use shoal_model::history::Rollout;
+use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::stack::{Fate, StayReason};
 use shoal_model::task::ExitCause;
 use shoal_model::{Service, Task, TaskState};
+use std::sync::Arc;
 
 pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>> {
     if service.pending_delete {
@@ -179,13 +180,33 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
             None => reason,
         };
         let cause = status.message.trim_start_matches("update rolled back: ");
-        let command = format!("shoal svc ps --no-trunc {}", about.argument());
+        let command = failure_command(inputs, about, service, failed);
         // Numbers are nobody's words, so alerts may have them.
         let cause = status
             .score
             .map_or_else(|| Cause::Quoted(cause.to_owned()), |score| Cause::Own(score.to_string()));
         about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command)
     })
+}
+
+/// The command that shows why a version has failed. That is the log of one of its tasks, which the lines of the tasks that
+/// serve would bury. A task that never had a container has no log, but an error.
+fn failure_command(inputs: &Inputs<'_>, about: &About, service: &Service, failed: &SpecVersion) -> String {
+    let is_of_version = |task: &&Arc<Task>| {
+        task.meta.created_at >= failed.created_at && task.spec_version < service.spec_version
+    };
+    let has_crashed = |task: &Task| task.status.exits.iter().any(|exit| exit.is_crash());
+    let tasks = inputs.state.tasks_by_service(service.id).filter(is_of_version);
+    let telling = tasks.max_by_key(|task| {
+        (has_crashed(task) || task.status.state == TaskState::Failed, task.meta.created_at)
+    });
+    match telling {
+        Some(task) if task.status.container.is_some() || has_crashed(task) => {
+            format!("shoal svc logs --tail 50 {}", task.id)
+        }
+        Some(_) => format!("shoal svc ps --no-trunc {}", about.argument()),
+        None => format!("shoal svc logs {}", about.argument()),
+    }
 }
 
 /// A service that keeps the version from which the rest of its stack has gone back. Nobody may have watched that
