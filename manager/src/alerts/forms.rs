@@ -34,10 +34,22 @@ pub(super) struct Content {
     pub(super) body: Vec<u8>,
 }
 
-/// The request for `message`, which is sent `now`. `cluster` is a valid name.
-pub(super) fn content(form: Form, cluster: &str, message: &Message, now: Timestamp) -> Content {
+/// What a message calls its cluster.
+#[derive(Clone, Copy)]
+pub(super) enum Sender<'a> {
+    /// A valid name that the user has chosen.
+    Named(&'a str),
+    /// The beginning of the cluster's id. Programs tell clusters apart by it, but a title, which is for people, leaves it out.
+    Id(&'a str),
+}
+
+/// The request for `message`, which is sent `now`.
+pub(super) fn content(form: Form, sender: Sender<'_>, message: &Message, now: Timestamp) -> Content {
     let alerts = &message.alerts;
-    let title = title(cluster, &message.alerts);
+    let (cluster, title) = match sender {
+        Sender::Named(name) => (name, title(name, alerts)),
+        Sender::Id(id) => (id, title("Shoal", alerts)),
+    };
     let chat = |escape| format!("{title}\n```\n{}```", text(alerts, escape));
     match form {
         Form::Webhook => json(&Webhook {

@@ -1,6 +1,6 @@
 //! One signed request to a receiver.
 
-use super::forms::{Content, content};
+use super::forms::{Sender, Content, content};
 use crate::store::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -59,16 +59,15 @@ pub(crate) fn send(
     message: &Message,
     now: Timestamp,
 ) -> BoxFuture<'static, Result<(), SendError>> {
-    let cluster = spec.cluster.clone().unwrap_or_else(|| {
-        let id = state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
-        id.chars().take(CLUSTER_ID_CHARS).collect()
-    });
+    let mut id = state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
+    id.truncate(CLUSTER_ID_CHARS);
+    let sender = spec.cluster.as_deref().map_or(Sender::Id(&id), Sender::Named);
     // A leader of 0.1.0 may have queued the message with its quotes.
     let mut message = message.clone();
     for alert in message.alerts.iter_mut().filter(|_| !spec.gets_quotes) {
         alert.condition = alert.condition.clone().without_quote();
     }
-    let content = content(spec.form, &cluster, &message, now);
+    let content = content(spec.form, sender, &message, now);
     let method = if spec.form == Form::Heartbeat { Method::GET } else { Method::POST };
     signed((&spec.url.0, &spec.key.0), method, (format!("msg_{}", message.id), now), content)
 }

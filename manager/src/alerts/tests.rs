@@ -1,6 +1,6 @@
 //! What a receiver is told and when, in each form.
 
-use super::forms::content;
+use super::forms::{Sender, content};
 use super::outbox::{
     ANNOUNCED_CRITICAL_RESERVE, ANNOUNCED_MAX, Inputs, QUEUED_MESSAGES_MAX, compose, settle,
 };
@@ -173,7 +173,7 @@ fn only_a_receiver_that_has_asked_for_quotes_gets_them() {
             for form in [Form::Webhook, Form::Slack, Form::Discord, Form::Ntfy, Form::Alertmanager]
             {
                 let sent =
-                    String::from_utf8(content(form, "shop", message, Timestamp(0)).body).unwrap();
+                    String::from_utf8(content(form, Sender::Named("shop"), message, Timestamp(0)).body).unwrap();
                 let has_quote = gets_quotes && message.alerts[0].transition == Transition::Began;
                 assert_eq!(sent.contains("hunter2"), has_quote, "{sent}");
             }
@@ -186,7 +186,7 @@ fn a_beginning_has_its_meaning_and_next_step_and_an_end_gives_no_order() {
     let mut run = Run { is_down: true, ..Run::default() };
     run.play("0:A 100:");
     let text = |number: usize| {
-        let sent = content(Form::Ntfy, "shop", &run.outbox.queue[number], Timestamp(0));
+        let sent = content(Form::Ntfy, Sender::Named("shop"), &run.outbox.queue[number], Timestamp(0));
         String::from_utf8(sent.body).unwrap()
     };
     let (began, ended) = (text(0), text(1));
@@ -213,9 +213,17 @@ fn hostile_text_stays_in_one_block_of_bounded_size_and_mentions_nobody() {
             assert!(text.ends_with(" more: see shoal status\n```"), "{text}");
             assert!(text.matches('`').count() == 6 && text.len() < 2_000, "{text}");
         }
-        let ntfy = content(Form::Ntfy, "shop", &message(&alerts), Timestamp(0));
+        let ntfy = content(Form::Ntfy, Sender::Named("shop"), &message(&alerts), Timestamp(0));
         assert!(ntfy.headers.iter().all(|(_, it)| !it.contains("Evil")) && ntfy.body.len() < 4_096);
     }
+}
+
+#[test]
+fn a_cluster_without_a_name_has_its_id_only_in_the_field_for_programs() {
+    let sent = content(Form::Webhook, Sender::Id("4gqb0yl7wn1s"), &message(&[]), Timestamp(0));
+    let body: Value = serde_json::from_slice(&sent.body).unwrap();
+    assert_eq!(body["data"]["title"], "[Shoal] test");
+    assert_eq!(body["data"]["cluster"], "4gqb0yl7wn1s");
 }
 
 #[test]
@@ -330,5 +338,5 @@ fn message(alerts: &[Alert]) -> Message {
 }
 
 fn body(form: Form, alerts: &[Alert]) -> Value {
-    serde_json::from_slice(&content(form, "shop", &message(alerts), Timestamp(0)).body).unwrap()
+    serde_json::from_slice(&content(form, Sender::Named("shop"), &message(alerts), Timestamp(0)).body).unwrap()
 }

@@ -45,7 +45,7 @@ pub(crate) struct AddArgs {
     /// webhook, slack, discord, ntfy, alertmanager or heartbeat (default: by the URL, or else webhook)
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) kind: Option<ReceiverType>,
-    /// What messages call this cluster (default: the beginning of its id)
+    /// What messages call this cluster (default: Shoal in titles, and the beginning of its id in fields for programs)
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// The least severity that is sent: notice, warning (default) or critical
