@@ -114,11 +114,18 @@ fn root_slot_waits_for_the_node_of_its_volume_and_can_get_an_empty_one() {
         })
         .await;
         assert_eq!(test.shoal("manager1", "svc ls --format {{.Replicas}}").await, "0/1\n");
+        let table = test.shoal("manager1", "svc ps db").await;
+        assert!(table.contains(" ago (node is down)"), "{table}");
+        let states = test.shoal("manager1", "svc ps --format {{.CurrentState}} db").await;
+        assert!(states.contains("Running") && !states.contains("node"), "{states}");
 
         let reset = "volume reset data";
         let refusal = test.refused("manager1", reset).await;
         assert!(refusal.contains(&home) && refusal.contains("--node-is-off"), "{refusal}");
-        test.shoal("manager1", &format!("{reset} --node-is-off")).await;
+        test.shoal("manager1", &format!("node rm {home}")).await;
+        let text = test.shoal("manager1", "svc explain db").await;
+        assert!(text.contains("is on a removed node"), "{text}");
+        test.shoal("manager1", reset).await;
         let rows = test.wait_running("manager1", "db", 1).await;
         assert_ne!(rows[0].1, home);
     });

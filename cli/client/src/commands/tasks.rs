@@ -8,9 +8,9 @@ use crate::render::human::{self, capitalised};
 use crate::render::list::{self, Column, Row};
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
-use shoal_wire::docker::node::Node;
+use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::service::PortConfig;
-use shoal_wire::docker::task::Task;
+use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::v1::one_off::WITH_ONE_OFFS;
 use std::collections::{BTreeMap, HashMap};
 use std::time::SystemTime;
@@ -48,14 +48,22 @@ pub(crate) async fn fetch(
 }
 
 /// Names of nodes by id.
-pub(crate) async fn node_names(client: &Client) -> Result<BTreeMap<String, String>> {
-    let nodes = client.get(&["nodes"]).json::<Vec<Node>>().await?;
-    let named = |node: Node| {
-        let name =
-            [node.spec.name, node.description.hostname].into_iter().find(|it| !it.is_empty());
-        Some((node.id, name?))
+fn node_names(nodes: &[Node]) -> BTreeMap<String, String> {
+    let named = |node: &Node| {
+        let names = [&node.spec.name, &node.description.hostname];
+        Some((node.id.clone(), names.into_iter().find(|it| !it.is_empty())?.clone()))
     };
-    Ok(nodes.into_iter().filter_map(named).collect())
+    nodes.iter().filter_map(named).collect()
+}
+
+/// What to add to the state of a task on each node that does not answer, by the node's id.
+fn silences(nodes: &[Node]) -> BTreeMap<String, &'static str> {
+    let silence = |node: &Node| match node.status.state {
+        NodeState::Down | NodeState::Disconnected => Some((node.id.clone(), " (node is down)")),
+        NodeState::Unknown => Some((node.id.clone(), " (node does not answer)")),
+        _ => None,
+    };
+    nodes.iter().filter_map(silence).collect()
 }
 
 /// Prints the tasks that fit `key=names` and the user's filters.
@@ -69,7 +77,7 @@ pub(crate) async fn print_tasks(
     let mut wanted = filters(&list.filters)?.unwrap_or_default();
     wanted.entry(key.to_owned()).or_default().extend(names.iter().cloned());
     let mut tasks = fetch(client, &wanted).await?;
-    let nodes = if resolve { node_names(client).await? } else { BTreeMap::new() };
+    let nodes: Vec<Node> = if resolve { client.get(&["nodes"]).json().await? } else { Vec::new() };
     if !resolve {
         tasks.iter_mut().for_each(name_by_id);
     }
@@ -78,8 +86,10 @@ pub(crate) async fn print_tasks(
         now: SystemTime::now().into(),
         no_trunc: list.no_trunc,
         table: style.format.is_none_or(|format| format.starts_with("table")),
+        // A format is for scripts, which get Docker's words.
+        silences: if style.format.is_none() { silences(&nodes) } else { BTreeMap::new() },
     };
-    let rows = rows(tasks, &nodes, &row_style);
+    let rows = rows(tasks, &node_names(&nodes), &row_style);
     print(&list::render(&rows, COLUMNS, &[], &style)?)
 }
 
@@ -88,6 +98,7 @@ struct RowStyle {
     now: Timestamp,
     no_trunc: bool,
     table: bool,
+    silences: BTreeMap<String, &'static str>,
 }
 
 /// Newest first within a slot; older ones are marked as history in the table.
@@ -137,16 +148,26 @@ fn row(task: &Task, name: String, nodes: &BTreeMap<String, String>, style: &RowS
     let node = nodes.get(&task.node_id).unwrap_or(&task.node_id);
     let desired = capitalised(task.desired_state.as_str());
     let error = crate::program::with_own_hints(&status.err);
+    // A task keeps the last state that its node has reported.
+    let silence = style.silences.get(&task.node_id).filter(|_| !has_ended(task));
+    let state = ago(&capitalised(status.state.as_str()), &status.timestamp, style.now)
+        + silence.copied().unwrap_or_default();
     json!({
         "ID": if no_trunc { id } else { short_id(&id) },
         "Name": name,
         "Image": image,
         "Node": node,
         "DesiredState": desired,
-        "CurrentState": ago(&capitalised(status.state.as_str()), &status.timestamp, style.now),
+        "CurrentState": state,
         "Error": quoted(&error, no_trunc),
         "Ports": ports(task),
     })
+}
+
+/// Whether the task has ended, as far as its node has reported.
+pub(crate) const fn has_ended(task: &Task) -> bool {
+    use TaskState::{Complete, Failed, Orphaned, Rejected, Remove, Shutdown};
+    matches!(task.status.state, Complete | Shutdown | Failed | Rejected | Remove | Orphaned)
 }
 
 /// `Running 3 minutes ago`

@@ -55,24 +55,21 @@ async fn await_service(
     node_id: &str,
     began: Instant,
 ) -> Result<()> {
-    let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
-    let look = async || {
-        let progress = client.v1(&PROGRESS, &[service]).send().await?;
-        Ok((progress, tasks::fetch(client, &filters).await?))
-    };
     let explain = format!("`shoal svc explain {service}` says why");
     // A failure that the first look finds may be the very reason for a restore.
     let mut earlier_failure = None;
     let mut is_announced = false;
+    let mut was_serving = false;
     wait_until(Changes::watch(client, "service,task", Some(service)).await, async || {
-        let (progress, mut own) = match retry(client, &look).await {
+        let (progress, mut own) = match retry(client, || look(client, service)).await {
             // The service was removed, or the daemon is of 0.1.0 and can't tell.
             Err(error) if error.is_not_found() => return Ok(Look::Done(())),
             answer => answer?,
         };
         own.retain(|task| task.node_id == node_id);
         let failed_at = progress.last_failure.as_ref().map(|failure| failure.at.clone());
-        let is_new = *earlier_failure.get_or_insert_with(|| failed_at.clone()) != failed_at;
+        let is_new = *earlier_failure.get_or_insert_with(|| failed_at.clone()) != failed_at
+            || own.iter().any(|task| is_wanted(task) && !task.shoal.exits.is_empty());
         if let Some(failure) = &progress.last_failure
             && (is_new || progress.phase == Phase::Failed)
             && own.iter().any(|task| task.name == failure.name)
@@ -83,8 +80,12 @@ async fn await_service(
                 failure.name
             )));
         }
-        match standing(&progress, &own) {
+        let standing = standing(&progress, &own);
+        // A task may crash between the two reads of one look, so it takes a second look to be sure.
+        let is_confirmed = std::mem::replace(&mut was_serving, standing == Standing::Serving);
+        match standing {
             Standing::Idle => {}
+            Standing::Serving if !is_confirmed => return Ok(Look::Soon),
             Standing::Serving => eprintln!("Service `{service}` serves again."),
             Standing::Unplaced if began.elapsed() > PLACEMENT_MAX => {
                 eprintln!("WARNING: the data is in place, but service `{service}` can't start yet: {explain}");
@@ -106,16 +107,20 @@ async fn await_service(
     .await
 }
 
+/// The tasks are read first, so that the progress knows of each one that has just started, or has crashed since.
+async fn look(client: &Client, service: &str) -> Result<(Progress, Vec<Task>)> {
+    let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
+    let tasks = tasks::fetch(client, &filters).await?;
+    Ok((client.v1(&PROGRESS, &[service]).send().await?, tasks))
+}
+
+const fn is_wanted(task: &Task) -> bool {
+    matches!(task.desired_state, TaskState::Ready | TaskState::Running) && !tasks::has_ended(task)
+}
+
 /// `own` are the service's tasks on the volume's node. The API shows a task as running only while it is ready.
 fn standing(progress: &Progress, own: &[Task]) -> Standing {
-    let is_wanted = |task: &&Task| {
-        matches!(task.desired_state, TaskState::Ready | TaskState::Running)
-            && !matches!(
-                task.status.state,
-                TaskState::Complete | TaskState::Failed | TaskState::Rejected
-            )
-    };
-    let wanted = Vec::from_iter(own.iter().filter(is_wanted));
+    let wanted = Vec::from_iter(own.iter().filter(|task| is_wanted(task)));
     let all_run = wanted.iter().all(|task| task.status.state == TaskState::Running);
     match progress.phase {
         Phase::Converged if wanted.is_empty() => Standing::Idle,
