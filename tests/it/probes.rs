@@ -97,7 +97,7 @@ fn root_update_waits_for_readiness_and_only_liveness_restarts() {
         shows(test, "app", &["app.1 Running", "app.2 Running"]).await;
         // A change of the flags is an update too, and keeps the other settings.
         test.shoal("manager1", "svc update -d --env-add V=2 --readiness-retries 1 app").await;
-        let unready = "app.1 Starting not ready: exit code 1: cat: can't open '/ready': No such file or directory";
+        let unready = "app.1 Starting not ready: the probe's exit code is 1: cat: can't open '/ready': No such file or directory";
         shows(test, "app", &[unready, "app.2 Running"]).await;
         assert_eq!(test.shoal("manager1", "svc exec app.2 env").await.matches("V=1").count(), 1);
         test.shoal("manager1", "svc exec app.1 touch /ready").await;

@@ -13,7 +13,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "Running tasks keep serving, unless they are set to stop when they are cut off. Nothing is deployed, moved or backed up until most managers are back."
         }
         (Kind::QuorumFragile, ..) => {
-            "Visitors and data are not affected. If one more manager fails, nothing can be deployed or moved until it is back."
+            "This alone does not affect visitors or data. If one more manager fails, nothing can be deployed or moved until it is back."
         }
         (Kind::NodeDown, Notice, _) => {
             "This is probably intended. The node runs no tasks, and any volumes on it are out of reach."
@@ -50,7 +50,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "Replicas that were not updated yet keep the old version, so both versions may be serving visitors."
         }
         (Kind::UpdateRolledBack, ..) => {
-            "The release is not live as you deployed it. A rollback does not undo what the new version or a migration has written."
+            "Services that went back serve their previous version, until you correct the fault and deploy again. A rollback does not undo what the new version or a migration has written."
         }
         (Kind::JobFailed, ..) => "Its work was not done, or only in part.",
         (Kind::JobHanging, ..) => {
@@ -64,10 +64,10 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "Browsers refuse the site whenever it has no valid certificate. One that it already has works until it expires."
         }
         (Kind::BackupLate, ..) => {
-            "Visitors are not affected, but no backup has what was written since the last good one."
+            "This alone does not affect visitors, but no backup has what was written since the last good one."
         }
         (Kind::CopyLate, ..) => {
-            "Visitors are not affected, but a failover could lose more recent writes than you planned for, or find no copy."
+            "This alone does not affect visitors, but a failover could lose more recent writes than you planned for, or find no copy."
         }
         (Kind::AlertsUndelivered, ..) => {
             "You may not hear of other problems. The alerts are kept, and sent when the receiver works again."
@@ -80,16 +80,16 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "The service keeps running as it is, but it may not follow its load or get new images."
         }
         (Kind::CopiesSplit, ..) => {
-            "Visitors are not affected now. After a failover, the data in these volumes might not fit together."
+            "This alone does not affect visitors now. After a failover, the data in these volumes might not fit together."
         }
         (Kind::FailoverNotArmed, ..) => {
-            "Visitors are not affected now. If the volume's node fails, its service stays down until somebody acts."
+            "This alone does not affect visitors now. If the volume's node fails, its service stays down until somebody acts."
         }
         (Kind::WritesSetAside, ..) => {
             "The service goes on without those writes. They are set aside on the old node, and not deleted."
         }
         (Kind::RehearsalFailed, ..) => {
-            "Visitors are not affected, but nothing proves that the latest backup can be restored."
+            "This alone does not affect visitors, but nothing proves that the latest backup can be restored."
         }
         (Kind::VolumeRoomLow, ..) => {
             "If the room runs out, writes to the volume or to its standby copy fail."
@@ -110,7 +110,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "The volume may have lost data, or the service writes somewhere else. A restore of this backup would bring little back."
         }
         (Kind::BackupSplit, ..) => {
-            "Visitors are not affected. After a restore, the data in these volumes might not fit together."
+            "This alone does not affect visitors. After a restore, the data in these volumes might not fit together."
         }
         (Kind::BackupPauseLong, ..) => {
             "Visitors wait during each pause, and the pause grows with the data."
@@ -119,7 +119,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "No backup could bring this data back if it were deleted, or lost with its node. In a stack's file, `x-backup` sets backups up."
         }
         (Kind::ClusterRehearsalFailed, ..) => {
-            "Visitors are not affected, but nothing proves that the cluster can be restored if all managers are lost."
+            "This alone does not affect visitors, but nothing proves that the cluster can be restored if all managers are lost."
         }
         (Kind::AnonymousVolume, ..) => {
             "The data at that path is in no backup, and the next task starts without it."
@@ -164,7 +164,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "Visitors may not find a working node, now or after the next failure of a node."
         }
         (Kind::AuditFailing, ..) => {
-            "Visitors and data are not affected, but the record of who did what may have gaps."
+            "This alone does not affect visitors or data, but the record of who did what may have gaps."
         }
     }
 }

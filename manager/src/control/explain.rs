@@ -9,8 +9,10 @@ use crate::rules::task::serves;
 use crate::rules::volumes::{failover, stranded};
 use crate::rules::{Failure, platforms, progress};
 use crate::store::{State, slot_of};
+use shoal_model::condition::{ConditionKind, Subject};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
+use shoal_model::service::UpdateState;
 use shoal_model::spec::RestartCondition;
 use shoal_model::survey::Score;
 use shoal_model::task::{ExitRecord, RefusalKind};
@@ -69,11 +71,11 @@ fn explain_requests(
             "they decide nothing (--judge off)".to_owned()
         }
         (None, _) => "they decide nothing any more, this long after the release".to_owned(),
-        _ if !release.is_canary => "the update rolls back if the new one fails most".to_owned(),
-        (_, None) => "the canary is aborted if it fails clearly more".to_owned(),
+        _ if !release.is_canary => "the update is rolled back if most requests to the new version fail".to_owned(),
+        (_, None) => "the canary is aborted if it fails clearly more requests than the stable version".to_owned(),
         (_, Some(wait)) => format!(
-            "the canary is aborted if it fails clearly more, and promoted if it is no worse after \
-             {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
+            "the canary is aborted if it fails clearly more requests than the stable version, and promoted \
+             if it is no worse after {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
         ),
     };
     if score == Score::default() {
@@ -109,6 +111,10 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
         .or_else(|| explain_update(state, service, &tasks, placement.as_ref(), &crashes, now));
     if let Some(update) = update {
         summary = format!("{summary}\n{update}");
+    }
+    // Tasks that run and are ready can still answer with errors.
+    if let Some(failing) = state.condition(ConditionKind::RouteFailing, Subject::Service(service.id)) {
+        summary = format!("{summary}\n{}\n  to fix: find the cause with `{}`", failing.reason, failing.command);
     }
     for note in service.automation.notes() {
         summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));
@@ -214,6 +220,10 @@ fn explain_update(
         };
         return Some(format!("{}\n  to fix: {fix}{undo}", status.message));
     }
+    // A rollback that requests have caused has a line with their numbers.
+    if status.state == UpdateState::RollbackCompleted && status.score.is_none() {
+        return Some(format!("it runs its previous version again ({})", status.message));
+    }
     if !status.state.is_moving() {
         return None;
     }
@@ -242,7 +252,7 @@ fn explain_update(
                     .map_or_else(|| crashes::see_logs(name), str::to_owned)
             ),
             None => {
-                "the update is waiting to see that its new tasks stay up (--update-monitor), or between two batches (--update-delay)".to_owned()
+                "the update is waiting to see that its new tasks stay up, or is pausing between two batches".to_owned()
             }
         },
     })

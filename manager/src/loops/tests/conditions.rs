@@ -437,7 +437,7 @@ fn certificates_backups_and_copies_are_late() {
          skip 700
          wait 11
          ! replicas_missing:db:critical node_down:a:warning backup_late:data:warning
-         says if that node is lost for good, so is what was written after the backup of
+         says if that node never comes back, you lose what was written since the backup that ended at
          heal a
          wait 10
          !
@@ -470,7 +470,7 @@ fn a_database_whose_node_is_down_says_so_and_what_that_means_for_its_data() {
          wait 30
          ! replicas_missing:db:critical node_down:a:warning
          says has 0 of 1 replicas: node `a` is down, and has its volume `data`
-         says so is the data, because it has no backup and no standby copy",
+         says you lose the data, because it has no backup and no standby copy",
     );
 }
 

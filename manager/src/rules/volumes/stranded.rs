@@ -19,20 +19,20 @@ pub(crate) fn describe(state: &State, task: &Task) -> Option<String> {
     let volume = stranded.min_by_key(|volume| newest_elsewhere(volume))?;
     let loss = match newest_elsewhere(volume) {
         Some((at, what)) => {
-            format!("so is what was written after the {what} of {}", at.format("%F %T UTC"))
+            format!("you lose what was written since {what} {}", at.format("%F %T UTC"))
         }
-        None => "so is the data, because it has no backup and no standby copy".to_owned(),
+        None => "you lose the data, because it has no backup and no standby copy".to_owned(),
     };
     Some(format!(
-        "node `{}` is down, and has its volume `{}`; if that node is lost for good, {loss}",
+        "node `{}` is down, and has its volume `{}`; if that node never comes back, {loss}",
         state.node_name(volume.node_id),
         volume.name
     ))
 }
 
-/// The time and the kind of the newest backup or standby copy.
+/// The time of the newest backup or standby copy, and the words that lead up to it.
 fn newest_elsewhere(volume: &Volume) -> Option<(Timestamp, &'static str)> {
-    let copies = volume.whole_copies().map(|(_, as_of)| (as_of, "standby copy"));
-    let backup = volume.status.backups.last_success.as_ref().map(|backup| (backup.at, "backup"));
+    let copies = volume.whole_copies().map(|(_, as_of)| (as_of, "the standby copy of"));
+    let backup = volume.status.backups.last_success.as_ref().map(|backup| (backup.at, "the backup that ended at"));
     copies.chain(backup).max()
 }

@@ -62,6 +62,9 @@ pub(super) fn service(facts: &Facts<'_>) -> Option<Told> {
     if let Some(new) = facts.get("image.new").map(short) {
         let text = match facts.get("image.old").map(short).filter(|old| *old != new) {
             Some(old) => format!("The image of service {name} changed from {old} to {new}."),
+            None if facts.get("updatestate.new") == Some("rollback_started") => {
+                format!("Service {name} goes back to the previous build of the image {new}.")
+            }
             None => format!("Service {name} got another build of the image {new}."),
         };
         all.push((Neutral, text));

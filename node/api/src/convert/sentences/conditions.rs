@@ -69,7 +69,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::UpdateRolledBack,
-        "An update of service NAME failed and led to a rollback.",
+        "A release that included service NAME failed, and led to a rollback.",
         "The warning about the rollback of service NAME has ended.",
     ),
     (Kind::JobFailed, "Job NAME has failed.", "Job NAME is no longer reported as failed."),

@@ -101,6 +101,8 @@ fn an_update_tells_each_change_and_has_the_gravest_tone() {
     let text = "The image of service web changed from shop:2 to shop:1. \
         The update of service web is being rolled back.";
     assert_eq!(of_cluster(EventType::Service, "update", changes), (Tone::Warning, text.to_owned()));
+    let (_, text) = of_cluster(EventType::Service, "update", &changes.replace("shop:2", "shop:1"));
+    assert!(text.starts_with("Service web goes back to the previous build"), "{text}");
 }
 
 #[test]
