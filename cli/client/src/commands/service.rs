@@ -138,11 +138,24 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let call = client.get(&["services"]).query(&[("status", true), (AS_FIELDS, true)]);
     let mut services: Vec<Service> = super::filtered(call, &args.filters)?.json().await?;
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-    let rows: Vec<Row> = services
-        .iter()
-        .filter_map(|service| row(service, args.no_trunc).as_object().cloned())
-        .collect();
-    print(&list::render(&rows, COLUMNS, &[], &style(&args, "servicesFormat", "ID").with_raw(RAW))?)
+    let style = style(&args, "servicesFormat", "ID").with_raw(RAW);
+    let row = |service: &Service| {
+        let mut row = row(service, args.no_trunc).as_object()?.clone();
+        // A format is for scripts, which get Docker's words.
+        if let Some(schedule) = service.spec.shoal.schedule.as_ref().filter(|_| style.format.is_none()) {
+            row.insert("Mode".to_owned(), format!("cron job ({schedule})").into());
+            row.insert("Replicas".to_owned(), last_run(service).into());
+        }
+        Some(row)
+    };
+    let rows: Vec<Row> = services.iter().filter_map(row).collect();
+    print(&list::render(&rows, COLUMNS, &[], &style)?)
+}
+
+/// A scheduled job has no replicas between its runs, so its row tells of the last one.
+fn last_run(job: &Service) -> String {
+    let last = job.shoal.last_run.as_ref();
+    last.map_or_else(|| "no run yet".to_owned(), |last| format!("run {} {}", last.run, shoal_wire::v1::word(&last.state)))
 }
 
 /// Shows the tasks of the services that are found, and then reports the others.
