@@ -74,15 +74,17 @@ services:
     volumes: ["/var/run/docker.sock:/socket:ro", "etc:/host"]
     secrets: [key]
     labels: {hide: "\e[2J"}
+  linked: {build: out}
 volumes: {etc: {driver_opts: {type: none, o: bind, device: /etc}}}
 secrets: {key: {file: ../private}}
 END
         shoal stack deploy --plan --resolve-image never -c compose.yaml shop >plan
         for right in 'entitlement security.insecure' 'writes its cache to /usr/share/cache on this machine' 'is privileged' \
             'host network' CAP_SYS_ADMIN 'without a seccomp' "read-only: the daemon's socket" 'mounts /etc of its node, writable' \
-            '/private on this machine'; do
+            '/private on this machine' 'reads the context /usr/share'; do
             has "$right" grep '^  ! ' plan
         done
+        no_match 'context .*/app' plan
         no_match "$(printf '\033')" plan"#;
     with_cluster(1, 0, async |test| on_host(test, script).await);
 }

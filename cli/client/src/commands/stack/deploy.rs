@@ -35,7 +35,7 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
         eprintln!("Stack {name}, from {}", loaded.names.join(" and "));
     }
     if options.plan {
-        print(&rights::of_stack(&loaded.stack, &loaded.foreign_files))?;
+        print(&rights::of_stack(&loaded))?;
     }
     check_prune(&loaded.stack, &options)?;
     if let Some(text) = &args.promote_after {

@@ -2,20 +2,20 @@
 //!
 //! A plan lists only changes, but these lines cover the whole stack, and also the builds that are not due now.
 
+use super::files::Loaded;
 use super::images;
 use crate::args::build::BuildArgs;
 use crate::spec::parse;
-use shoal_compose::Stack;
 use shoal_model::access::allowance::WayToRoot;
 use shoal_model::error::escaped;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// One line for each right, below a heading; empty if there is none.
-pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> String {
+pub(super) fn of_stack(loaded: &Loaded) -> String {
+    let Loaded { stack, folder, foreign_files, .. } = loaded;
     let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
     let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
     let on_lan = stack.networks.iter().filter(|network| network.is_on_lan());
@@ -26,7 +26,7 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Stri
         let rights = of_service(service.spec.clone());
         lines.extend(rights.iter().map(|right| format!("service {}: {right}", service.name)));
         if let Some(build) = &service.build {
-            let rights = of_build(&images::arguments(build));
+            let rights = of_build(&images::arguments(build), folder);
             lines.extend(
                 rights.iter().map(|right| format!("build of {}: {right}", service.image())),
             );
@@ -79,8 +79,11 @@ fn of_mount(mut mount: Mount) -> Option<String> {
     Some(format!("mounts {source} of its node, {access}{note}"))
 }
 
-fn of_build(args: &BuildArgs) -> Vec<String> {
-    let mut rights = vec![format!("reads the context {}", resolved(&args.context))];
+/// A context inside the stack's own `folder` is no special right.
+fn of_build(args: &BuildArgs, folder: &Path) -> Vec<String> {
+    let context = resolved(&args.context);
+    let is_own = shoal_tree::normal(Path::new(&context)).starts_with(folder);
+    let mut rights = Vec::from_iter((!is_own).then(|| format!("reads the context {context}")));
     let mut each = |what: &str, values: &[String]| {
         rights.extend(values.iter().map(|value| format!("{what} {value}")));
     };
