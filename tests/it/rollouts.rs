@@ -148,7 +148,10 @@ fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_log
         assert!(shoal("svc ls").await.contains("no run yet"));
         assert_eq!(shoal("svc run-now say").await, "1\n");
         let table = shoal("svc ls").await;
-        assert!(table.contains("cron job (@never)") && table.contains("run 1 completed"), "{table}");
+        assert!(
+            table.contains("cron job (@never)") && table.contains("run 1 completed"),
+            "{table}"
+        );
         std::fs::write(&file, "second\n").unwrap();
         shoal(&format!("secret update word {}", file.display())).await;
         shoal("svc run-now say").await;

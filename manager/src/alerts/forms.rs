@@ -44,7 +44,12 @@ pub(super) enum Sender<'a> {
 }
 
 /// The request for `message`, which is sent `now`.
-pub(super) fn content(form: Form, sender: Sender<'_>, message: &Message, now: Timestamp) -> Content {
+pub(super) fn content(
+    form: Form,
+    sender: Sender<'_>,
+    message: &Message,
+    now: Timestamp,
+) -> Content {
     let alerts = &message.alerts;
     let (cluster, title) = match sender {
         Sender::Named(name) => (name, title(name, alerts)),

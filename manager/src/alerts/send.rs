@@ -1,6 +1,6 @@
 //! One signed request to a receiver.
 
-use super::forms::{Sender, Content, content};
+use super::forms::{Content, Sender, content};
 use crate::store::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -172,8 +172,10 @@ fn only_a_receiver_that_has_asked_for_quotes_gets_them() {
         for message in &run.outbox.queue {
             for form in [Form::Webhook, Form::Slack, Form::Discord, Form::Ntfy, Form::Alertmanager]
             {
-                let sent =
-                    String::from_utf8(content(form, Sender::Named("shop"), message, Timestamp(0)).body).unwrap();
+                let sent = String::from_utf8(
+                    content(form, Sender::Named("shop"), message, Timestamp(0)).body,
+                )
+                .unwrap();
                 let has_quote = gets_quotes && message.alerts[0].transition == Transition::Began;
                 assert_eq!(sent.contains("hunter2"), has_quote, "{sent}");
             }
@@ -186,7 +188,8 @@ fn a_beginning_has_its_meaning_and_next_step_and_an_end_gives_no_order() {
     let mut run = Run { is_down: true, ..Run::default() };
     run.play("0:A 100:");
     let text = |number: usize| {
-        let sent = content(Form::Ntfy, Sender::Named("shop"), &run.outbox.queue[number], Timestamp(0));
+        let sent =
+            content(Form::Ntfy, Sender::Named("shop"), &run.outbox.queue[number], Timestamp(0));
         String::from_utf8(sent.body).unwrap()
     };
     let (began, ended) = (text(0), text(1));
@@ -338,5 +341,8 @@ fn message(alerts: &[Alert]) -> Message {
 }
 
 fn body(form: Form, alerts: &[Alert]) -> Value {
-    serde_json::from_slice(&content(form, Sender::Named("shop"), &message(alerts), Timestamp(0)).body).unwrap()
+    serde_json::from_slice(
+        &content(form, Sender::Named("shop"), &message(alerts), Timestamp(0)).body,
+    )
+    .unwrap()
 }

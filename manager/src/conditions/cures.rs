@@ -107,7 +107,9 @@ fn of_volume(state: &State, volume: &Volume, kind: Kind) -> Option<Cure> {
     let can_back_up = is_reachable && status.backups.wanted.is_none();
     match kind {
         Kind::NotBackedUp => Some(Cure::SetUpBackups),
-        Kind::BackupLate => (can_back_up && !has_orphaned_command(state, volume)).then_some(Cure::BackUp),
+        Kind::BackupLate => {
+            (can_back_up && !has_orphaned_command(state, volume)).then_some(Cure::BackUp)
+        }
         Kind::BackupSplit => {
             (can_back_up && can_share_an_instant(state, volume)).then_some(Cure::BackUp)
         }

@@ -191,7 +191,12 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
 
 /// The command that shows why a version has failed. That is the log of one of its tasks, which the lines of the tasks that
 /// serve would bury. A task that never had a container has no log, but an error.
-fn failure_command(inputs: &Inputs<'_>, about: &About, service: &Service, failed: &SpecVersion) -> String {
+fn failure_command(
+    inputs: &Inputs<'_>,
+    about: &About,
+    service: &Service,
+    failed: &SpecVersion,
+) -> String {
     let is_of_version = |task: &&Arc<Task>| {
         task.meta.created_at >= failed.created_at && task.spec_version < service.spec_version
     };

@@ -71,8 +71,13 @@ fn explain_requests(
             "they decide nothing (--judge off)".to_owned()
         }
         (None, _) => "they decide nothing any more, this long after the release".to_owned(),
-        _ if !release.is_canary => "the update is rolled back if most requests to the new version fail".to_owned(),
-        (_, None) => "the canary is aborted if it fails clearly more requests than the stable version".to_owned(),
+        _ if !release.is_canary => {
+            "the update is rolled back if most requests to the new version fail".to_owned()
+        }
+        (_, None) => {
+            "the canary is aborted if it fails clearly more requests than the stable version"
+                .to_owned()
+        }
         (_, Some(wait)) => format!(
             "the canary is aborted if it fails clearly more requests than the stable version, and promoted \
              if it is no worse after {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
@@ -113,8 +118,14 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
         summary = format!("{summary}\n{update}");
     }
     // Tasks that run and are ready can still answer with errors.
-    if let Some(failing) = state.condition(ConditionKind::RouteFailing, Subject::Service(service.id)) {
-        summary = format!("{summary}\n{}\n  to fix: find the cause with `{}`", failing.reason, failing.command);
+    if let Some(failing) =
+        state.condition(ConditionKind::RouteFailing, Subject::Service(service.id))
+    {
+        summary = format!(
+            "{summary}\n{}\n  to fix: find the cause with `{}`",
+            failing.reason(),
+            failing.command
+        );
     }
     for note in service.automation.notes() {
         summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));

@@ -94,7 +94,9 @@ fn of_command(exit_code: i32, output: &str) -> Finding {
         (0, _) => Finding::Passed,
         // A negative code means that the command did not start, or did not finish.
         (..0, reason) => Finding::Failed(reason),
-        (code, output) if output.is_empty() => Finding::Failed(format!("the probe's exit code is {code}")),
+        (code, output) if output.is_empty() => {
+            Finding::Failed(format!("the probe's exit code is {code}"))
+        }
         (code, output) => Finding::Failed(format!("the probe's exit code is {code}: {output}")),
     }
 }

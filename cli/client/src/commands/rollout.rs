@@ -139,7 +139,9 @@ pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Res
     }
     let log = format!("`shoal svc logs {service}` shows what it has printed");
     if detach {
-        eprintln!("Run {number} of `{service}` is starting. `shoal svc runs {service}` shows how it ends, and {log}.");
+        eprintln!(
+            "Run {number} of `{service}` is starting. `shoal svc runs {service}` shows how it ends, and {log}."
+        );
         return Ok(());
     }
     eprintln!("Run {number} of `{service}` is starting. Waiting for its end.");

@@ -142,7 +142,9 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let row = |service: &Service| {
         let mut row = row(service, args.no_trunc).as_object()?.clone();
         // A format is for scripts, which get Docker's words.
-        if let Some(schedule) = service.spec.shoal.schedule.as_ref().filter(|_| style.format.is_none()) {
+        if let Some(schedule) =
+            service.spec.shoal.schedule.as_ref().filter(|_| style.format.is_none())
+        {
             row.insert("Mode".to_owned(), format!("cron job ({schedule})").into());
             row.insert("Replicas".to_owned(), last_run(service).into());
         }
@@ -155,7 +157,10 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 /// A scheduled job has no replicas between its runs, so its row tells of the last one.
 fn last_run(job: &Service) -> String {
     let last = job.shoal.last_run.as_ref();
-    last.map_or_else(|| "no run yet".to_owned(), |last| format!("run {} {}", last.run, shoal_wire::v1::word(&last.state)))
+    last.map_or_else(
+        || "no run yet".to_owned(),
+        |last| format!("run {} {}", last.run, shoal_wire::v1::word(&last.state)),
+    )
 }
 
 /// Shows the tasks of the services that are found, and then reports the others.

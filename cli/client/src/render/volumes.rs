@@ -207,7 +207,8 @@ pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
 /// What is left of a volume that the managers have just forgotten.
 pub(crate) fn forgotten(volume: &Volume) -> String {
     let Volume { name, node, .. } = volume;
-    let done = format!("The cluster has forgotten `{name}`, and no longer backs it up or copies it.");
+    let done =
+        format!("The cluster has forgotten `{name}`, and no longer backs it up or copies it.");
     if !volume.materialized || volume.node_state == Some(HolderState::Removed) {
         return done;
     }

@@ -111,9 +111,7 @@ pub(super) fn outcome<T: Clone>(
     let lacks_data =
         inputs.report(volume, volume.node_id).is_some_and(|report| report.held.is_none());
     if lacks_data && volume.status.operation.is_none() {
-        return Some(Err(ReportedError::new(format!(
-            "{holder} does not have the volume's data"
-        ))));
+        return Some(Err(ReportedError::new(format!("{holder} does not have the volume's data"))));
     }
     let left = inputs.grace_left(volume.node_id, HOLDER_GRACE)?;
     if left.is_zero() {

@@ -33,6 +33,11 @@ pub(crate) fn describe(state: &State, task: &Task) -> Option<String> {
 /// The time of the newest backup or standby copy, and the words that lead up to it.
 fn newest_elsewhere(volume: &Volume) -> Option<(Timestamp, &'static str)> {
     let copies = volume.whole_copies().map(|(_, as_of)| (as_of, "the standby copy of"));
-    let backup = volume.status.backups.last_success.as_ref().map(|backup| (backup.at, "the backup that ended at"));
+    let backup = volume
+        .status
+        .backups
+        .last_success
+        .as_ref()
+        .map(|backup| (backup.at, "the backup that ended at"));
     copies.chain(backup).max()
 }

@@ -75,17 +75,27 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
             })
             .await
         }
-        VolumeCommand::Move { target, node } => await_services(client, replace::move_volume(client, &target, node).await?).await,
+        VolumeCommand::Move { target, node } => {
+            await_services(client, replace::move_volume(client, &target, node).await?).await
+        }
         VolumeCommand::Backup(args) => backup::back_up(client, &args).await,
         VolumeCommand::Backups(args) => restore::list_backups(client, &args).await,
-        VolumeCommand::Restore(args) => await_services(client, restore::restore(client, &args).await?).await,
+        VolumeCommand::Restore(args) => {
+            await_services(client, restore::restore(client, &args).await?).await
+        }
         VolumeCommand::Fetch(args) => restore::fetch(client, &args).await,
         VolumeCommand::Verify(args) => verify::verify(client, &args).await,
         VolumeCommand::Update(args) => copies::update(client, &args).await,
-        VolumeCommand::Failover(args) => await_services(client, replace::fail_over(client, &args).await?).await,
+        VolumeCommand::Failover(args) => {
+            await_services(client, replace::fail_over(client, &args).await?).await
+        }
         VolumeCommand::Acknowledge { volume } => replace::acknowledge(client, &volume).await,
-        VolumeCommand::Adopt(args) => await_services(client, replace::adopt(client, args).await?).await,
-        VolumeCommand::Reset(args) => await_services(client, replace::reset(client, &args).await?).await,
+        VolumeCommand::Adopt(args) => {
+            await_services(client, replace::adopt(client, args).await?).await
+        }
+        VolumeCommand::Reset(args) => {
+            await_services(client, replace::reset(client, &args).await?).await
+        }
         VolumeCommand::Cancel { volume } => replace::cancel(client, &volume).await,
     }
 }

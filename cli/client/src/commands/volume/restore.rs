@@ -15,7 +15,8 @@ use futures_util::FutureExt as _;
 use serde_json::json;
 use shoal_model::Timestamp;
 use shoal_wire::v1::restore::{
-    BACKUP_HEADER, ChosenBackup, FILE, FileQuery, NewRestore, Preference, RESTORE, Restores,
+    BACKUP_HEADER, BackupStanding, ChosenBackup, FILE, FileQuery, NewRestore, Preference, RESTORE,
+    Restores,
 };
 use shoal_wire::v1::volume::{BACKUPS, BackupsQuery, LIST, Volume};
 use shoal_wire::v1::{ErrorCode, word};
@@ -68,7 +69,10 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
     }));
     let style =
         ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("Snapshot") };
-    print(&list::render(&rows, COLUMNS, &[], &style)?)
+    // The last column tells a reader something only if a snapshot is not one of the cluster's own.
+    let are_known = listed.iter().all(|it| it.standing == BackupStanding::Known);
+    let shown = COLUMNS.len() - usize::from(are_known && style.format.is_none());
+    print(&list::render(&rows, &COLUMNS[..shown], &[], &style)?)
 }
 
 /// Returns the ids of the volumes that are restored, unless it was not to wait for that.
