@@ -6,7 +6,7 @@ use crate::rules::deployment::order::{is_restart_due, live, note_restarts, race_
 use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
 use crate::rules::deployment::{binds, canary, passwords, reversal};
 use crate::rules::volumes::writers;
-use crate::rules::{Failure, images, labels, preview, service};
+use crate::rules::{Failure, images, labels, preview, rollback, service};
 use crate::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::DeployStack;
@@ -17,7 +17,7 @@ use shoal_model::stack::{
     Content, Deployment, DeploymentState, Item, Member, Role, STACK_BYTES_MAX, SecretData, Stack,
     StackNetwork, StackSecret, StackVersion, Stage,
 };
-use shoal_model::{Author, Meta, ServiceId, ServiceSpec, StackId, level};
+use shoal_model::{Author, Meta, Service, ServiceId, ServiceSpec, StackId, level};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ pub(crate) fn next_stack(
         completed.filter(|_| is_needed).unwrap_or_else(|| stack.current.clone())
     });
     match last {
-        Some(old) if has_content_of(state, steps, &old) => {
+        Some(old) if has_content_of(state, steps, &old) && !acts_otherwise(state, steps, &old) => {
             if old.state == DeploymentState::Completed {
                 earlier.push(old.clone());
             }
@@ -112,6 +112,17 @@ fn release(before: Option<&Stack>, request: &DeployStack) -> Release {
     let mut versions = before.into_iter().flat_map(Stack::versions);
     let restored = versions.find(|version| Some(version.number) == request.restores);
     restored.map_or(&request.release, |version| &version.release).bounded()
+}
+
+/// Whether the same content has another effect than it had as `old`, and so needs a version of its own. A deployment hands
+/// out the data of a secret that an update has failed with, and a rollback does not.
+fn acts_otherwise(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool {
+    let lacks_data = |service: &Service| {
+        let mut secrets = service.spec.task.container.secrets.iter();
+        secrets.any(|used| rollback::lacks_doubtful_data(state, used))
+    };
+    steps.is_rollback != old.restores.is_some()
+        && state.services_of_stack(steps.name).into_iter().any(lacks_data)
 }
 
 /// The version `old`, deployed once more by `new`, which has the same content.

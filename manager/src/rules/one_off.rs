@@ -7,7 +7,7 @@
 use super::orchestrator::task_for_slot;
 use super::service::live_service;
 use super::task::orphan;
-use super::{Failure, IdSource, Moment, Pass, expansion, validate};
+use super::{Failure, IdSource, Moment, Pass, expansion, rollback, validate};
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::CreateOneOff;
@@ -83,9 +83,9 @@ fn as_run(state: &State, stored: &Service, wanted: &OneOffSpec) -> Service {
         service.spec_version = canary.stable_version;
     }
     let container = &mut service.spec.task.container;
-    // A job gets the newest data at each run.
+    // A job chooses its data anew for each run.
     for used in container.secrets.iter_mut().filter(|_| stored.spec.job.is_some()) {
-        used.revision = state.secret(used.id).map_or(used.revision, |secret| secret.newest.number);
+        used.revision = rollback::revision_for_run(state, used);
     }
     set_command(container, wanted);
     match wanted.volumes {

@@ -3,7 +3,7 @@
 //! Nobody reviews such a rollback, so it must never open what is closed, or revive a password that may have leaked.
 
 use crate::store::State;
-use shoal_model::history::Rollout;
+use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::service::UpdateState;
@@ -38,7 +38,7 @@ pub(crate) fn outdated_secret<'a>(state: &State, service: &'a Service) -> Option
         let secret = state.secret(used.id).filter(|_| used.kind == SecretKind::Secret);
         secret.is_some_and(|secret| secret.revision(used.revision).data != secret.newest.data)
     };
-    // The next run of a job gets the newest data anyway.
+    // A job chooses its data anew for each run.
     let used = service.spec.task.container.secrets.iter().find(is_outdated);
     used.filter(|_| service.spec.job.is_none()).map(|used| used.name.as_str())
 }
@@ -102,20 +102,26 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
 
 /// A warning for each secret of which a service with this spec lacks the newest data, [with reason](lacks_doubtful_data).
 pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    // A job gets the newest data with each run.
+    // A job chooses its data anew for each run.
     let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
     let warning = |used: &SecretRef| {
         format!(
-            "service `{}` keeps the data that it has of secret `{}`, because a job has failed with the newer data: if \
-             that is right all the same, deploy the files or update the secret again",
+            "service `{}` keeps the data that it has of secret `{}`, because a job or an update has failed with the \
+             newer data: if that is right all the same, deploy the files or update the secret again",
             spec.name, used.name
         )
     };
     secrets.filter(|used| lacks_doubtful_data(state, used)).map(warning).collect()
 }
 
-/// Whether the secret has newer data than `used`, with which a one-off job has failed and none has completed. That data
-/// may be a typo, so only a change that brings it may hand it out.
+/// The revision that the next run of a job gets of a secret: the newest, unless that is [doubtful](lacks_doubtful_data).
+pub(crate) fn revision_for_run(state: &State, used: &SecretRef) -> u64 {
+    let secret = state.secret(used.id).filter(|_| !lacks_doubtful_data(state, used));
+    secret.map_or(used.revision, |secret| secret.newest.number)
+}
+
+/// Whether the secret has newer data than `used`, with which a one-off job has failed or from which a service was rolled
+/// back, and with which no job has completed. That data may be a typo, so only a change that brings it may hand it out.
 pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let id = used.id;
     let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
@@ -128,7 +134,16 @@ pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
             && user.spec.task.revision_of(id) == Some(newest)
     });
     let ends: Vec<_> = jobs.flat_map(|job| states_of_run(state, job)).collect();
-    ends.contains(&TaskState::Failed) && !ends.contains(&TaskState::Complete)
+    let has_gone_back = |user: &Service| {
+        let has_failed_with_it = |version: &SpecVersion| {
+            version.rollout == Rollout::Failed && version.spec.task.revision_of(id) == Some(newest)
+        };
+        user.spec.job.is_none()
+            && user.spec.task.revision_of(id) < Some(newest)
+            && user.history.earlier.iter().any(has_failed_with_it)
+    };
+    let has_failed = ends.contains(&TaskState::Failed) || state.secret_users(id).any(has_gone_back);
+    has_failed && !ends.contains(&TaskState::Complete)
 }
 
 /// The states of the tasks of a job's present version.

@@ -198,8 +198,8 @@ pub(crate) fn creation(
 }
 
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
-/// A new run of a job takes the newest, and so does `--force` unless a job has failed with it. An autoscaled service keeps
-/// its replicas.
+/// A new run of a job takes the newest, and so does `--force` unless a job or an update has failed with it. An
+/// autoscaled service keeps its replicas.
 pub(crate) fn pinned(
     state: &State,
     spec: &ServiceSpec,

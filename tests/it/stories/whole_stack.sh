@@ -2,7 +2,7 @@
 # A stack goes forward or back as a whole. The argument names the part of the story.
 . "${0%/*}/prelude.sh"
 
-# The version `bad` of `web` exits at once, and the migration `broken` fails.
+# The version `bad` of `web` exits at once, and the migration `broken` fails. The password `wrong` fails `web` and `cron`.
 cat >compose.yaml <<'END'
 x-app: &app
   image: busybox
@@ -24,11 +24,12 @@ services:
   worker: *app
   cron:
     <<: *app
-    command: "true"
+    command: grep -v wrong /run/secrets/password
+    secrets: [password]
     deploy: {mode: replicated-job, labels: {shoal.schedule: "@yearly"}}
   web:
     <<: *app
-    command: sh -c 'test $V != bad && mkdir /www && echo $V >/www/index.html && exec httpd -f -h /www'
+    command: sh -c 'test $V != bad && grep -v wrong /run/secrets/password && mkdir /www && echo $V >/www/index.html && exec httpd -f -h /www'
     secrets: [password]
     x-routes: ["shop.test:80,tls=off$GUARD"]
     depends_on: {migrate: {condition: service_completed_successfully}}
@@ -87,11 +88,18 @@ going_back() {
 
     # A password that the migration has failed with may be a typo, so a rollback does not hand it out.
     MIGRATION=broken PASSWORD=typo fail 4
-    has 'a job has failed with the newer data' shoal stack rollback shop
+    has 'has failed with the newer data' shoal stack rollback shop
     is new within shop_web cat /run/secrets/password
     # Nor does a restart.
-    has 'a job has failed with the newer data' shoal svc restart shop_web
+    has 'has failed with the newer data' shoal svc restart shop_web
     soon is new within shop_web cat /run/secrets/password
+
+    # A password that an update has failed with goes to no cron job, and a rollback does not bring it back.
+    PASSWORD=good deploy 1
+    PASSWORD=wrong fail 1
+    shoal svc run-now shop_cron
+    has 'has failed with the newer data' shoal stack rollback shop
+    is good within shop_web cat /run/secrets/password
 }
 
 canary() {

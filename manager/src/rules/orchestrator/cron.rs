@@ -6,7 +6,7 @@
 use super::inputs::{Inputs, NodePresence, is_wanted};
 use super::new_task::TaskFactory;
 use super::places::{end, is_live};
-use crate::rules::Pass;
+use crate::rules::{Pass, rollback};
 use crate::store::holds_node;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::schedule::{Overlap, RunState, Schedule};
@@ -75,8 +75,7 @@ fn begin(inputs: &Inputs<'_>, service: &mut Service) {
     service.spec_version += 1;
     service.rerun_at = Some(now);
     for used in &mut service.spec.task.container.secrets {
-        used.revision =
-            inputs.state.secret(used.id).map_or(used.revision, |secret| secret.newest.number);
+        used.revision = rollback::revision_for_run(inputs.state, used);
     }
 }
 
