@@ -3,6 +3,7 @@
 use crate::args::service::{HistoryArgs, RolloutCommand, WaitArgs};
 use crate::client::Client;
 use crate::commands::converge::{self, Goal};
+use crate::commands::reasons::describe_failure;
 use crate::commands::{print, tasks, until_interrupted};
 use crate::error::{CliError, Result};
 use crate::local_time;
@@ -11,10 +12,12 @@ use crate::render::{human, plan};
 use crate::wait::{Changes, Look, retry, wait_until};
 use serde_json::{Value, json};
 use shoal_wire::docker::service::{Service, UpdateState};
+use shoal_wire::v1::progress::TaskFailure;
 use shoal_wire::v1::service::{
     DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, Run, RunState, STEER, SteerAction, SteerQuery,
 };
 use shoal_wire::v1::word;
+use std::collections::HashMap;
 use std::io::IsTerminal as _;
 
 const VERSION_COLUMNS: &[Column] = &[
@@ -131,6 +134,23 @@ pub(super) async fn runs(client: &Client, args: &HistoryArgs) -> Result<()> {
     print_table(rows.chain(next).collect(), RUN_COLUMNS, args)
 }
 
+/// How the job's newest task has failed, with the end of its log. Empty if it has not failed.
+async fn last_words(client: &Client, service: &str) -> Result<String> {
+    let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
+    let all = tasks::fetch(client, &filters).await?;
+    let newest = all.into_iter().max_by_key(|task| human::parse(&task.created_at));
+    let Some(task) = newest.filter(|task| !task.status.err.is_empty()) else {
+        return Ok(String::new());
+    };
+    let failure = TaskFailure {
+        task_id: task.id,
+        error: task.status.err,
+        tty: task.spec.container_spec.tty,
+        ..TaskFailure::default()
+    };
+    Ok(format!("{} {}", task.name, describe_failure(client, &failure).await))
+}
+
 pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Result<()> {
     let number = client.v1(&RUN_NOW, &[service]).send().await?.run.unwrap_or_default();
     // The bare number is for scripts.
@@ -158,9 +178,10 @@ pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Res
                     Ok(Look::Done(()))
                 }
                 state => {
+                    eprint!("{}", last_words(client, service).await.unwrap_or_default());
                     let state = state.as_ref().map_or_else(|| "forgotten".to_owned(), word);
                     Err(CliError::NotConverged(format!(
-                        "job {service}: run {number} ended as `{state}`\n{log}, and `shoal svc ps {service}` how its task has ended."
+                        "job {service}: run {number} ended as `{state}`\n{log}."
                     )))
                 }
             }
