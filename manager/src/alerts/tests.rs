@@ -193,7 +193,7 @@ fn a_beginning_has_its_meaning_and_next_step_and_an_end_gives_no_order() {
         String::from_utf8(sent.body).unwrap()
     };
     let (began, ended) = (text(0), text(1));
-    assert!(began.contains(": why\n    No replica stays up, so visitors"), "{began}");
+    assert!(began.contains(": why\n    No replica stays up, so its work"), "{began}");
     assert!(began.ends_with("\n    Next step: how\n"), "{began}");
     assert_eq!(ended, "RESOLVED after about a minute: service `A` was removed\n");
     let end = &body(Form::Webhook, &run.outbox.queue[1].alerts)["data"]["alerts"][0];

@@ -38,16 +38,16 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "It is started again after each crash, and serves nobody in between. Its volumes are kept."
         }
         (Kind::CrashLoop, Critical, _) => {
-            "No replica stays up, so visitors and other services that need it get errors. Its volumes are kept."
+            "No replica stays up, so its work is not done, and any visitors or services that need it get errors. No stored data is deleted."
         }
         (Kind::CrashLoop, ..) => {
-            "The task is started again after each crash, and the work that it was doing is cut off. Its volumes are kept."
+            "The task is started again after each crash, and the work that it was doing is cut off. No stored data is deleted."
         }
         (Kind::OutOfMemory, ..) => {
             "Its open requests failed, and what it had not yet written was lost. This can happen again until it gets more memory or needs less."
         }
         (Kind::UpdateStuck, ..) => {
-            "Replicas that were not updated yet keep the old version, so both versions may be serving visitors."
+            "The new version is not fully live. If any replica was not updated yet, it keeps the old version."
         }
         (Kind::UpdateRolledBack, ..) => {
             "Services that went back serve their previous version, until you correct the fault and deploy again. A rollback does not undo what the new version or a migration has written."

@@ -10,7 +10,7 @@ use crate::rules::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::netstate::STACK_LABEL;
-use shoal_model::stack::{Fate, StayReason};
+use shoal_model::stack::{Fate, Role, StayReason};
 use shoal_model::task::ExitCause;
 use shoal_model::{Service, Task, TaskState};
 use std::sync::Arc;
@@ -171,7 +171,8 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
     (inputs.now.since(status.started_at) < DAY).then(|| {
         // A stack counts its versions by itself, and the condition names that one. A second number would only confuse.
         let reason = if service.spec.labels.contains_key(STACK_LABEL) {
-            format!("the update of service `{}` was rolled back", about.name)
+            let what = if was_canary(inputs, service, failed) { "canary" } else { "update" };
+            format!("the {what} of service `{}` was rolled back", about.name)
         } else {
             format!("version {} of service `{}` was rolled back", failed.number, about.name)
         };
@@ -186,6 +187,16 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
             .score
             .map_or_else(|| Cause::Quoted(cause.to_owned()), |score| Cause::Own(score.to_string()));
         about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command)
+    })
+}
+
+/// Only a stack remembers that, until its next deployment.
+fn was_canary(inputs: &Inputs<'_>, service: &Service, failed: &SpecVersion) -> bool {
+    let stack = service.stack().and_then(|name| inputs.state.stack_by_name(name));
+    stack.into_iter().flat_map(|stack| &stack.deployment.members).any(|member| {
+        member.id == Some(service.id)
+            && member.role == Role::Canary
+            && member.change.is_some_and(|change| change.version == failed.number)
     })
 }
 

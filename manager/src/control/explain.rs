@@ -14,6 +14,7 @@ use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::service::UpdateState;
 use shoal_model::spec::RestartCondition;
+use shoal_model::stack::DeploymentState;
 use shoal_model::survey::Score;
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::time::human_duration;
@@ -58,8 +59,8 @@ fn explain_requests(
     let Some(release) = Release::of(state, service) else {
         let status = service.update_status.as_ref()?;
         let failed = status.state.is_rollback() || status.state.is_paused();
-        let outcome = if failed { "failed the last release" } else { "promoted the last canary" };
-        return Some(format!("requests have {outcome}: {}", status.score?));
+        let outcome = if failed { "release was stopped" } else { "canary was promoted" };
+        return Some(format!("the last {outcome} because of its requests: {}", status.score?));
     };
     let score = score.unwrap_or_default();
     if !release.is_canary && score == Score::default() {
@@ -216,7 +217,7 @@ fn explain_update(
     let status = service.update_status.as_ref().filter(|_| !service.pending_delete)?;
     let name = &service.spec.name;
     let undo = if service.previous_spec.is_some() && !status.state.is_rollback() {
-        format!("; or undo the update with `shoal svc rollback {name}`")
+        format!("; or undo the update with `{}`", undo_command(state, service))
     } else {
         String::new()
     };
@@ -267,6 +268,15 @@ fn explain_update(
             }
         },
     })
+}
+
+/// The services of a deployment that has failed go back together, as the deployment's own report advises.
+fn undo_command(state: &State, service: &Service) -> String {
+    let stack = service.stack().and_then(|name| state.stack_by_name(name));
+    match stack.filter(|stack| stack.current.state == DeploymentState::Failed) {
+        Some(stack) if stack.current.number > 1 => format!("shoal stack rollback {}", stack.name),
+        _ => format!("shoal svc rollback {}", service.spec.name),
+    }
 }
 
 /// A task that was made since then and has crashed, even if its node has started it again.
