@@ -38,9 +38,28 @@ pub(crate) fn parse(grammar: Grammar<'_>) -> std::result::Result<Cli, ExitCode> 
             );
             ExitCode::SUCCESS
         }
-        Ok(()) => error::usage(&refusal),
+        Ok(()) => {
+            let code = error::usage(&refusal);
+            let name = unknown_command(&words, &refusal).map(|(_, name)| name);
+            let meant = name.map(|name| in_groups(grammar, &name)).unwrap_or_default();
+            if !meant.is_empty() {
+                eprintln!("\nDid you mean {}?", meant.join(" or "));
+            }
+            code
+        }
         Err(error) => error.report(),
     })
+}
+
+/// The commands of this name one level down, such as `shoal stack rollback` for `rollback`.
+fn in_groups(grammar: Grammar<'_>, name: &str) -> Vec<String> {
+    let mut root = grammar();
+    root.build();
+    let groups = root.get_subcommands().filter(|group| {
+        !group.is_hide_set() && group.get_name() != "help" && group.find_subcommand(name).is_some()
+    });
+    let program = crate::program::program_name();
+    groups.map(|group| format!("`{program} {} {name}`", group.get_name())).collect()
 }
 
 /// Only a word that the parser refuses is rewritten, so a container's own arguments stay as they are.
@@ -197,6 +216,13 @@ mod tests {
         let mut words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         parse_words(&Cli::command, &mut words).unwrap();
         assert_eq!(words.join(" ".as_ref()), expected);
+    }
+
+    #[test]
+    fn a_command_without_its_group_is_found_in_the_groups() {
+        let meant = in_groups(&Cli::command, "rollback").join(" ");
+        assert!(meant.contains(" stack rollback`") && meant.contains(" service rollback`"), "{meant}");
+        assert!(in_groups(&Cli::command, "nonsense").is_empty());
     }
 
     #[test]

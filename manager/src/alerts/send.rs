@@ -46,8 +46,9 @@ impl SendError {
 
 impl From<RequestError> for SendError {
     fn from(err: RequestError) -> Self {
-        // The outermost error of a connection names the path.
-        let cause = err.source().map_or_else(|| "its URL is not valid".to_owned(), chain);
+        // The outermost error of a connection names the path, and those in between only name the libraries' layers.
+        let innermost = std::iter::successors(err.source(), |&cause| cause.source()).last();
+        let cause = innermost.map_or_else(|| "its URL is not valid".to_owned(), chain);
         Self::Connection { cause: printable(&cause, CAUSE_CHARS_MAX) }
     }
 }

@@ -17,6 +17,7 @@ shoal node drain manager1
 shoal stack deploy -c shop.yaml shop
 shoal node activate manager1
 shoal svc exec shop_db sh -c 'echo kept | tee /data/file /wal/file'
+has 'Networks: shop_default' shoal svc inspect --pretty shop_db
 declared() { is 'shop_backup 7 sync; true' "$@" '{{with .Policy.Backup}}{{.Secret}} {{.KeepDaily}} {{.Before}}{{end}}'; }
 soon declared volume
 soon is made volume '{{with .LastBackup}}made{{end}}'
@@ -71,7 +72,9 @@ shoal svc update --args "sh -c 'cat /data/file && sleep 1000'" picky
 refused "can't open '/data/file'" shoal volume reset picky
 shoal svc rm picky
 soon has 'This has not deleted its data on manager1' shoal volume rm --cluster picky
-has 'secret shop_backup stays' shoal stack rm shop
+shoal stack rm shop &>said
+has 'secret shop_backup stays' cat said
+no_match 'Removing secret' said
 is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true
 refused 'shoal volume backup shop_data --off' shoal volume backup shop_data
 soon has 'no service uses it any more' eval 'shoal status || true'

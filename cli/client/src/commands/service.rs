@@ -18,6 +18,7 @@ use crate::render::pretty;
 use crate::spec;
 use crate::spec::endpoint::NetworkIds;
 use serde_json::{Value, json};
+use shoal_wire::docker::network::Network;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::network::Network;
 use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec, UpdateState};
@@ -222,10 +223,26 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
 async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
     let describe: fn(&Service) -> String =
         |service| pretty::service(service, std::time::SystemTime::now().into());
+    let is_pretty = args.pretty || args.format.format.as_deref() == Some("pretty");
+    let networks: Vec<Network> =
+        if is_pretty { client.get(&["networks"]).json().await? } else { Vec::new() };
     describe_each(&args.services, (&args.format, args.pretty), describe, async |name| {
-        client.get(&["services", name]).query(&[("insertDefaults", true)]).json::<Value>().await
+        let call = client.get(&["services", name]).query(&[("insertDefaults", true)]);
+        let mut service: Value = call.json().await?;
+        name_networks(&mut service, &networks);
+        Ok(service)
     })
     .await
+}
+
+/// Puts the names of these networks in the place of their ids.
+fn name_networks(service: &mut Value, networks: &[Network]) {
+    let attached = service.pointer_mut("/Spec/TaskTemplate/Networks").and_then(Value::as_array_mut);
+    for target in attached.into_iter().flatten().filter_map(|it| it.get_mut("Target")) {
+        if let Some(network) = networks.iter().find(|network| *target == network.id) {
+            *target = network.name.as_str().into();
+        }
+    }
 }
 
 async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {

@@ -27,7 +27,8 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     }
     let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
     let plans = loss.services.iter().map(|other| format!("\n{}", plan::service(other)));
-    format!("If node {} dies:\n{lines}{}", escaped(&loss.node), plans.collect::<String>())
+    let heading = if loss.services.is_empty() { "" } else { "\nWhat the cluster would do with each task, and why one would have to wait:\n" };
+    format!("If node {} dies:\n{lines}{heading}{}", escaped(&loss.node), plans.collect::<String>())
 }
 
 /// One line for each service that will not answer at all while the node reboots, or one that says that there is none.

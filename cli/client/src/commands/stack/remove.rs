@@ -108,10 +108,12 @@ async fn name_remaining_data(client: &Client, stack: &str, before: &[Volume]) ->
 }
 
 async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> {
-    print(&format!("Removing {kind} {}\n", object.name()))?;
+    // The line comes afterwards, because a secret that backups need stays.
     match client.delete(&[&format!("{kind}s"), &object.id]).send().await {
-        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(()),
-        other => other,
+        Ok(()) | Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
+            print(&format!("Removing {kind} {}\n", object.name()))
+        }
+        Err(error) => Err(error),
     }
 }
 
