@@ -101,7 +101,9 @@ async function file(ui: Dashboard) {
   assert.equal(text.slice(0, asWritten.length), asWritten);
   assert.doesNotMatch(text, /hunter/);
   await ui.judge("stack-file");
-  await see(await ui.ask("Review and deploy"), "No task changes.");
+  const review = await ui.ask("Review and deploy");
+  await see(review, "No task changes.");
+  assert.doesNotMatch(await review.innerText(), /nothing is built here/);
   await ui.page.keyboard.press("Escape");
   await editor.fill(text.replace("GREETING: hello", "GREETING: welcome # friendlier"));
   await ui.act("Review and deploy", `stack deploy -c compose.yaml ${STACK}`);

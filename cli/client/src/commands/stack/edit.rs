@@ -1,6 +1,6 @@
 //! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files, variables or logins.
 
-use super::{deploy, images, objects};
+use super::{deploy, images, objects, versions, watch};
 use crate::args::stack::Resolve;
 use crate::client::Client;
 use crate::error::Result;
@@ -30,6 +30,9 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
     let warnings = std::mem::take(&mut stack.warnings);
+    let is_edit = !warnings.is_empty() && !follows.is_empty();
+    let known = if is_edit { stored_warnings(client, name).await } else { None };
+    let known = known.unwrap_or_default();
     // Whoever changes one line does not expect a newer image in every other service.
     let services = &mut stack.services;
     let built = images::Built::default();
@@ -37,8 +40,21 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     let request = DeployRequest { follows, file, options, ..deploy::request(stack, false)? };
     let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;
     deploy::drop_repeated(&mut deployed.warnings, &warnings);
-    deployed.warnings.splice(..0, warnings);
+    deployed.warnings.splice(..0, warnings.into_iter().filter(|it| !known.contains(without_place(it))));
     Ok(deployed)
+}
+
+/// The warnings that the stack's stored file gets too, such as about each `build`. They are no news to whoever edits it.
+async fn stored_warnings(client: &Client, name: &str) -> Option<BTreeSet<String>> {
+    let version = watch::status(client, name).await.ok()?.versions.last()?.version;
+    let file = versions::content(client, name, version).await.ok()?.file;
+    let (stack, _) = shoal_compose::standalone(&file, name).ok()?;
+    Some(stack.warnings.iter().map(|it| without_place(it).to_owned()).collect())
+}
+
+/// An edit moves lines, so warnings are compared without their `FILE:LINE`.
+fn without_place(warning: &str) -> &str {
+    warning.split_once(": ").map_or(warning, |(_place, text)| text)
 }
 
 /// `stack deploy` leaves out a secret that no service uses and whose file is missing, so the cluster has no data to keep.

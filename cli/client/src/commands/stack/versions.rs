@@ -123,7 +123,7 @@ pub(super) async fn build_log(client: &Client, stack: &str, version: Option<u64>
     print(&log.text.lines().map(|line| escaped(line) + "\n").collect::<String>())
 }
 
-async fn content(client: &Client, stack: &str, version: u64) -> Result<StackContent> {
+pub(super) async fn content(client: &Client, stack: &str, version: u64) -> Result<StackContent> {
     client.v1(&CONTENT, &[stack]).query(&ContentQuery { version }).send().await
 }
 
