@@ -60,26 +60,41 @@ impl From<&Refusal> for Cause {
 }
 
 /// Makes the findings of one subject.
+#[derive(Clone)]
 pub(super) struct About {
     subject: Subject,
     pub(super) name: String,
     stack: Option<String>,
     now: Timestamp,
+    /// The name of a service whose outage is the likely cause.
+    suspect: Option<String>,
 }
 
 impl Inputs<'_> {
     pub(super) fn about(&self, subject: Subject, name: &str, stack: Option<&str>) -> About {
         let stack = stack.map(|stack| printable(stack, NAME_CHARS_MAX));
-        About { subject, name: name.to_owned(), stack, now: self.now }
+        About { subject, name: name.to_owned(), stack, now: self.now, suspect: None }
     }
 }
 
 impl About {
+    /// Makes findings that name the outage of another service as their likely cause, and lead there.
+    pub(super) fn suspecting(&self, service: &str) -> Self {
+        Self { suspect: is_plain(service).then(|| service.to_owned()), ..self.clone() }
+    }
+
     /// A warning that becomes a condition at once, without a grace period.
     pub(super) fn warning(&self, kind: ConditionKind, reason: &str, command: &str) -> Finding {
         let subject = (self.subject, self.name.as_str());
+        let (reason, command) = match &self.suspect {
+            Some(name) => (
+                format!("while service `{name}` of its stack is down, {reason}"),
+                format!("shoal svc explain {name}"),
+            ),
+            None => (reason.to_owned(), command.to_owned()),
+        };
         let mut condition =
-            Condition::new(kind, subject, Severity::Warning, self.now, reason, command);
+            Condition::new(kind, subject, Severity::Warning, self.now, &reason, &command);
         condition.stack.clone_from(&self.stack);
         Finding { condition, grace: Duration::ZERO }
     }

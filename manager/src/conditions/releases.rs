@@ -11,9 +11,19 @@ pub(super) fn add_to(condition: &mut Condition, state: &State) {
         return;
     }
     let stack = condition.stack.as_deref().and_then(|name| state.stack_by_name(name));
+    let stack = stack.filter(|stack| !has_lost_a_node(state, stack));
     if let Some(text) = stack.and_then(latest) {
         condition.set_release(&text);
     }
+}
+
+/// Whether a service of the stack waits for a dead node with its data. That explains more than any release.
+fn has_lost_a_node(state: &State, stack: &Stack) -> bool {
+    let dead = state.nodes().filter(|node| node.is_down());
+    dead.flat_map(|node| state.volumes_by_node(node.id)).any(|volume| {
+        let claimants = state.volume_claimants(volume);
+        claimants.iter().any(|(service, task)| task.slot > 0 && service.stack() == Some(stack.name.as_str()))
+    })
 }
 
 /// After a rollback, the version that was taken back is named too.

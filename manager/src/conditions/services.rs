@@ -23,21 +23,35 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
     let about = inputs.about(Subject::Service(service.id), &spec.name, service.stack());
     let places = places(inputs.state, service);
     let crashes = Crashes::of(inputs.state, service, inputs.now);
-    let mut found = vec![
-        crash_loop(inputs, &about, service, &places, &crashes),
+    // These are also what happens to an application whose database is down.
+    let symptoms = |about: &About| {
+        let mut found = vec![
+            crash_loop(inputs, about, service, &places, &crashes),
+            super::requests::failing(inputs, about, service),
+        ];
+        if spec.job.is_some() {
+            found.extend(jobs::of(inputs, about, service, &places));
+        }
+        found
+    };
+    let mut found = symptoms(&about);
+    if found.iter().any(Option::is_some)
+        && let Some(database) = dead_database(inputs, service)
+    {
+        found = symptoms(&about.suspecting(&database.spec.name));
+    }
+    found.extend([
         out_of_memory(inputs, &about, service),
         stuck_update(inputs, &about, service),
         rollback(inputs, &about, service).or_else(|| left_behind(inputs, &about, service)),
-        super::requests::failing(inputs, &about, service),
         stalled_automation(&about, service),
         second_writer(inputs, &about, service),
         super::routes::closed(inputs, &about, service),
         nested::of(inputs.state, service)
             .map(|found| about.warning(Kind::AnonymousVolume, &found.reason(), &explain(&about))),
-    ];
-    match spec.job {
-        Some(_) => found.extend(jobs::of(inputs, &about, service, &places)),
-        None => found.push(missing_replicas(inputs, &about, service, &places, &crashes)),
+    ]);
+    if spec.job.is_none() {
+        found.push(missing_replicas(inputs, &about, service, &places, &crashes));
     }
     let is_reported = found.iter().flatten().map(|finding| &finding.condition).any(|condition| {
         matches!(condition.kind, Kind::ReplicasMissing | Kind::CrashLoop)
@@ -45,6 +59,20 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
     });
     found.push(super::outages::unanswered(inputs, &about, service, is_reported));
     found
+}
+
+/// A service with data in the same stack that is reported as down. Two services with data never suspect each other.
+fn dead_database<'a>(inputs: &Inputs<'a>, service: &Service) -> Option<&'a Service> {
+    let state = inputs.state;
+    let stack = service.stack().filter(|_| !service.spec.task.writes_data())?;
+    let is_down = |other: &Service| {
+        [Kind::ReplicasMissing, Kind::CrashLoop].into_iter().any(|kind| {
+            let condition = state.condition(kind, Subject::Service(other.id));
+            condition.is_some_and(|condition| condition.severity == Severity::Critical)
+        })
+    };
+    let mut others = state.services_of_stack(stack).into_iter();
+    others.find(|other| other.spec.task.writes_data() && is_down(other))
 }
 
 fn explain(about: &About) -> String {

@@ -68,9 +68,10 @@ pub(crate) enum ReplaceError {
     #[error("node `{id}` does not exist")]
     UnknownNode { id: NodeId },
     #[error(
-        "it has no whole copy: use `shoal volume restore {name}` or `shoal volume reset {name}`"
+        "it has no whole copy: restore a backup with `shoal volume restore {name}{flag}`, or give up its data and \
+         start with an empty volume with `shoal volume reset {name}{flag}`"
     )]
-    NoWholeCopy { name: String },
+    NoWholeCopy { name: String, flag: &'static str },
     #[error("no node can take it: {reasons}")]
     NoNode { reasons: String },
 }
@@ -321,7 +322,8 @@ fn choose_target(
     }
     if request.source == Source::Copy && volume.whole_copies().next().is_none() {
         let name = &volume.name;
-        return Err(ReplaceError::NoWholeCopy { name: name.clone() });
+        let flag = if request.holder_is_off { " --node-is-off" } else { "" };
+        return Err(ReplaceError::NoWholeCopy { name: name.clone(), flag });
     }
     let nodes = state.nodes().map(|node| &**node).filter(|node| match request.source {
         Source::Holder => node.id != volume.node_id,

@@ -352,6 +352,26 @@ fn updates_that_stop_or_return_are_reported() {
 }
 
 #[test]
+fn a_crash_beside_a_dead_database_leads_to_that_database() {
+    let world = check(
+        "service db 1 volume=data stack=shop
+         wait 2
+         kill a
+         wait 10
+         service web 1 run=crash stack=shop
+         service other 1 run=crash stack=blog
+         wait 120",
+    );
+    let crash_of = |name: &str| {
+        let mut all = conditions(&world).into_iter();
+        all.find(|it| it.kind == ConditionKind::CrashLoop && it.name == name).unwrap()
+    };
+    assert!(crash_of("web").reason().starts_with("while service `db` of its stack is down"));
+    assert_eq!(crash_of("web").command, "shoal svc explain db");
+    assert_eq!(crash_of("other").command, "shoal svc logs --tail 50 other");
+}
+
+#[test]
 fn jobs_fail_hang_and_are_missed() {
     check(
         "service once 1 job=1 restart=none\nfail once.1\nwait 3\n! job_failed:once:warning\nskip 86400\n!

@@ -172,6 +172,9 @@ fn service(name: &str, mode: &str, options: &[&str]) -> ServiceSpec {
         ..ServiceSpec::default()
     };
     spec.update.monitor_ns = 1;
+    if let Some(stack) = options.iter().find_map(|option| option.strip_prefix("stack=")) {
+        spec.labels.insert(shoal_model::netstate::STACK_LABEL.to_owned(), stack.to_owned());
+    }
     set(&mut spec, options);
     spec
 }
@@ -211,7 +214,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
                 mode: PublishMode::Ingress,
                 ..PortConfig::default()
             }),
-            ("net", _) => {}
+            ("net" | "stack", _) => {}
             ("job", most) => spec.job = Some(Job { max_concurrent: number(most) }),
             ("rollback-delay", seconds) => {
                 spec.has_rollback = true;

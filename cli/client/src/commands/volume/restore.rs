@@ -129,6 +129,9 @@ async fn begin(client: &Client, request: &NewRestore) -> Result<Restores> {
             .iter()
             .for_each(|backup| eprintln!("{}: restoring {}", begun.volume, describe(backup)));
     }
+    if restores.begun.iter().any(|begun| begun.backup.is_some()) {
+        eprintln!("What was written after that time is not in the restored data.");
+    }
     restores.notes.iter().for_each(|note| eprintln!("{note}"));
     Ok(restores)
 }
