@@ -242,6 +242,8 @@ fn service_facts(service: &Service) -> Facts {
         ("run", last_run.map(|run| run.number.to_string())),
         ("image", Some(service.spec.task.container.image.clone())),
         ("replicas", replicas),
+        ("canary", service.canary().map(|canary| canary.percent.to_string())),
+        ("routes", Some(service.spec.routes.len().to_string())),
         (
             "updatestate",
             service.update_status.as_ref().map(|status| status.state.as_str().to_owned()),

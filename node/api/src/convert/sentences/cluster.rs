@@ -69,7 +69,17 @@ pub(super) fn service(facts: &Facts<'_>) -> Option<Told> {
         };
         all.push((Neutral, text));
     }
+    if let Some(count) = facts.get("routes.new") {
+        let unit = if count == "1" { "route" } else { "routes" };
+        all.push((Neutral, format!("Service {name} now has {count} {unit}.")));
+    }
+    let canary = facts.get("canary.new");
+    if let Some(percent) = canary {
+        all.push((Neutral, format!("The canary of service {name} gets {percent} % of the requests.")));
+    }
     let (tone, step) = match facts.get("updatestate.new") {
+        // To Docker's client, a canary is an update that has paused.
+        _ if canary.is_some() => (Neutral, ""),
         Some("updating") if facts.get("updatestate.old") == Some("paused") => {
             (Neutral, "was resumed")
         }

@@ -106,6 +106,13 @@ fn an_update_tells_each_change_and_has_the_gravest_tone() {
 }
 
 #[test]
+fn a_canary_is_no_paused_update() {
+    let changes = "name=web,canary.new=10,updatestate.new=paused,routes.old=0,routes.new=1";
+    let text = "Service web now has 1 route. The canary of service web gets 10 % of the requests.";
+    assert_eq!(of_cluster(EventType::Service, "update", changes), (Tone::Neutral, text.to_owned()));
+}
+
+#[test]
 fn names_stand_in_place_of_the_ids_of_nodes() {
     let id = node_id();
     let global = format!("name=agent.{id},{SERVICE_NAME_LABEL}=agent,exitCode=3");
