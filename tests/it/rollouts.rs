@@ -159,7 +159,9 @@ fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_log
         assert_eq!(logs.lines().collect::<BTreeSet<_>>(), ["first", "second"].into(), "{logs}");
         shoal("svc update -d --args false say").await;
         let said = test.refused("manager1", "svc run-now say").await;
-        for part in ["Run 3 of `say` is starting", "run 3 ended as `failed`", "svc logs say", "failed: "] {
+        for part in
+            ["Run 3 of `say` is starting", "run 3 ended as `failed`", "svc logs say", "failed: "]
+        {
             assert!(said.contains(part), "{said}");
         }
 

@@ -221,7 +221,10 @@ mod tests {
     #[test]
     fn a_command_without_its_group_is_found_in_the_groups() {
         let meant = in_groups(&Cli::command, "rollback").join(" ");
-        assert!(meant.contains(" stack rollback`") && meant.contains(" service rollback`"), "{meant}");
+        assert!(
+            meant.contains(" stack rollback`") && meant.contains(" service rollback`"),
+            "{meant}"
+        );
         assert!(in_groups(&Cli::command, "nonsense").is_empty());
     }
 

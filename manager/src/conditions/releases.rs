@@ -22,7 +22,9 @@ fn has_lost_a_node(state: &State, stack: &Stack) -> bool {
     let dead = state.nodes().filter(|node| node.is_down());
     dead.flat_map(|node| state.volumes_by_node(node.id)).any(|volume| {
         let claimants = state.volume_claimants(volume);
-        claimants.iter().any(|(service, task)| task.slot > 0 && service.stack() == Some(stack.name.as_str()))
+        claimants
+            .iter()
+            .any(|(service, task)| task.slot > 0 && service.stack() == Some(stack.name.as_str()))
     })
 }
 

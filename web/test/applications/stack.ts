@@ -108,6 +108,7 @@ async function file(ui: Dashboard) {
   await editor.fill(text.replace("GREETING: hello", "GREETING: welcome # friendlier"));
   await ui.act("Review and deploy", `stack deploy -c compose.yaml ${STACK}`);
   await eventually("completed\ncompleted", () => history("State"));
+  assert.match(await history("Message"), /Edited in the dashboard$/);
   const password = ["service", "exec", "bakery_db", "cat", "/run/secrets/password"];
   assert.equal(await shoal("manager1", ...password), "hunter2");
 }

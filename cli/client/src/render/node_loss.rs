@@ -27,7 +27,11 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     }
     let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
     let plans = loss.services.iter().map(|other| format!("\n{}", plan::service(other)));
-    let heading = if loss.services.is_empty() { "" } else { "\nWhat the cluster would do with each task, and why one would have to wait:\n" };
+    let heading = if loss.services.is_empty() {
+        ""
+    } else {
+        "\nWhat the cluster would do with each task, and why one would have to wait:\n"
+    };
     format!("If node {} dies:\n{lines}{heading}{}", escaped(&loss.node), plans.collect::<String>())
 }
 

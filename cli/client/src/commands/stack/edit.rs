@@ -7,7 +7,9 @@ use crate::error::Result;
 use serde::Deserialize;
 use shoal_compose::Stack;
 use shoal_wire::docker::service as docker;
-use shoal_wire::v1::stack::{DEPLOY, DeployOptions, DeployRequest, Deployed};
+use shoal_wire::v1::stack::{
+    DEPLOY, DeployOptions, DeployRequest, Deployed, DeploymentState, Release, StackVersion,
+};
 use std::collections::BTreeSet;
 
 /// A new version of a stack, as the page sends it.
@@ -30,24 +32,41 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
     let warnings = std::mem::take(&mut stack.warnings);
-    let is_edit = !warnings.is_empty() && !follows.is_empty();
-    let known = if is_edit { stored_warnings(client, name).await } else { None };
-    let known = known.unwrap_or_default();
+    let earlier = match follows.as_str() {
+        "" => Vec::new(),
+        _ => watch::status(client, name).await.map(|status| status.versions).unwrap_or_default(),
+    };
+    let known = stored_warnings(client, name, earlier.last()).await.unwrap_or_default();
+    let release = release_after(&earlier);
     // Whoever changes one line does not expect a newer image in every other service.
     let services = &mut stack.services;
     let built = images::Built::default();
     images::pin_all(client, Resolve::Changed, services, &present, &built, |_| None).await?;
-    let request = DeployRequest { follows, file, options, ..deploy::request(stack, false)? };
+    let request =
+        DeployRequest { follows, file, options, release, ..deploy::request(stack, false)? };
     let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;
     deploy::drop_repeated(&mut deployed.warnings, &warnings);
-    deployed.warnings.splice(..0, warnings.into_iter().filter(|it| !known.contains(without_place(it))));
+    deployed
+        .warnings
+        .splice(..0, warnings.into_iter().filter(|it| !known.contains(without_place(it))));
     Ok(deployed)
 }
 
+/// Nothing is built, so the code is still that of the commit that runs, while the file now differs from that commit.
+fn release_after(earlier: &[StackVersion]) -> Release {
+    let running = earlier.iter().rfind(|version| version.state == DeploymentState::Completed);
+    let release = running.map(|version| version.release.clone()).unwrap_or_default();
+    let message = "Edited in the dashboard".to_owned();
+    Release { dirty: !release.commit.is_empty(), message, ..release }
+}
+
 /// The warnings that the stack's stored file gets too, such as about each `build`. They are no news to whoever edits it.
-async fn stored_warnings(client: &Client, name: &str) -> Option<BTreeSet<String>> {
-    let version = watch::status(client, name).await.ok()?.versions.last()?.version;
-    let file = versions::content(client, name, version).await.ok()?.file;
+async fn stored_warnings(
+    client: &Client,
+    name: &str,
+    stored: Option<&StackVersion>,
+) -> Option<BTreeSet<String>> {
+    let file = versions::content(client, name, stored?.version).await.ok()?.file;
     let (stack, _) = shoal_compose::standalone(&file, name).ok()?;
     Some(stack.warnings.iter().map(|it| without_place(it).to_owned()).collect())
 }

@@ -75,7 +75,10 @@ pub(super) fn service(facts: &Facts<'_>) -> Option<Told> {
     }
     let canary = facts.get("canary.new");
     if let Some(percent) = canary {
-        all.push((Neutral, format!("The canary of service {name} gets {percent} % of the requests.")));
+        all.push((
+            Neutral,
+            format!("The canary of service {name} gets {percent} % of the requests."),
+        ));
     }
     let (tone, step) = match facts.get("updatestate.new") {
         // To Docker's client, a canary is an update that has paused.
