@@ -19,11 +19,21 @@ fn root_the_dashboard_does_its_ten_jobs_and_outlives_a_worker_and_the_leader() {
 }
 
 #[test]
-fn root_the_dashboard_looks_after_applications() {
+fn root_the_dashboard_shows_applications_and_changes_them() {
+    applications("overview stack service logs");
+}
+
+#[test]
+fn root_the_dashboard_brings_data_back_and_lets_a_team_in() {
+    applications("volumes team failover");
+}
+
+/// Runs these parts of `web/test/applications.ts`.
+fn applications(parts: &str) {
     with_hosts(1, 2, QUICK_SAMPLES, async |test| {
         test.cluster().join_all().await.unwrap();
         test.wait_ready(3).await;
-        play(test, "dashboard applications", &[]).await;
+        play(test, &format!("dashboard applications {parts}"), &[]).await;
     });
 }
 

@@ -2,6 +2,7 @@
 //
 // Each part deploys and removes stacks of its own, so it can run alone: name it as an argument.
 
+import assert from "node:assert/strict";
 import { failover } from "./applications/failover";
 import { logs } from "./applications/logs";
 import { overview } from "./applications/overview";
@@ -14,6 +15,7 @@ import { Dashboard, test } from "./harness";
 // The last part switches a worker off.
 const PARTS = { overview, stack, service, volumes, logs, team, failover };
 const chosen = process.argv.slice(2);
+for (const name of chosen) assert.ok(name in PARTS, `there is no part ${name}`);
 
 await test(async () => {
   const ui = await Dashboard.open("manager1");

@@ -81,7 +81,7 @@ async function firstStack(ui: Dashboard) {
   const file = "services: {app: {image: busybox, command: sleep 9999, stop_signal: KILL}}";
   await ui.page.getByLabel("Compose file").fill(file);
   await ui.act("Review and deploy", "stack deploy -c compose.yaml first");
-  await see(ui.row("first_app"), "1/1");
+  await see(ui.page, "1 of 1 replica");
   await ui.visit("Networks");
   await see(ui.row("first_default"), "first_app");
   await ui.visit("Services", "first_app");

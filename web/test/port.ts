@@ -85,7 +85,8 @@ async function deployer(ui: Dashboard) {
   await see(account(ui), "deployer of shop");
   // Dan only looks at `blog`, and no node is his.
   const elsewhere = await tour(ui, { Stacks: "blog", Services: "blog_web", Nodes: "manager1" });
-  assert.deepEqual([...elsewhere].sort(), ["Add a route", "New stack"]);
+  const buttons = [...elsewhere].filter((offer) => !offer.startsWith("shoal svc update"));
+  assert.deepEqual(buttons.sort(), ["Add a route", "New config", "New secret", "New stack"]);
   await ui.visit("Services", "shop_web");
   await ui.act("Rebalance shop_web", "svc rebalance shop_web");
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Fills a cluster or an engine, and hands over to the browser's part in web/test.
+# Fills a cluster or an engine, and hands over to the browser's part in web/test. Further arguments go to that part.
 . "${0%/*}/prelude.sh"
 web=$(realpath "${0%/*}/../../../web")
 export HOSTILE='<img src=x onerror=alert(1)>'
@@ -23,4 +23,4 @@ engine() {
 }
 
 $1
-"$web/node_modules/.bin/tsx" "$web/test/$1".ts >&8 <&9
+"$web/node_modules/.bin/tsx" "$web/test/$1".ts "${@:2}" >&8 <&9
