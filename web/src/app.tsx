@@ -5,15 +5,15 @@ import { hasRole, session, type Session } from "./api/client";
 import { clock, counted, number } from "./format";
 import { Finder } from "./parts/finder";
 import { Account, Login, NoGrants } from "./parts/login";
-import { sections } from "./sections";
+import { isWithheld, sections } from "./sections";
+import { address, href } from "./state/address";
 import { cluster, watchCluster } from "./state/cluster";
 import { state } from "./state/objects";
-import { href, route } from "./state/route";
-import { inCluster, isStale, outage, status, watchStatus } from "./state/status";
+import { inCluster, isProblem, isStale, outage, status, watchStatus } from "./state/status";
 import { dark, toggleTheme } from "./state/theme";
 import { Actions } from "./ui/action";
 import { Icon } from "./ui/icon";
-import { Failure, Missing, Note, Skeleton } from "./ui/layout";
+import { Card, Empty, Failure, Missing, Note, Page, Skeleton } from "./ui/layout";
 import { Badge, Prose } from "./ui/text";
 
 export function App() {
@@ -24,7 +24,7 @@ export function App() {
 }
 
 function Frame({ session }: { session: Session }) {
-  const [section = "", object = ""] = route.use();
+  const [section = "", object = ""] = address.use();
   const [menuOpen, setMenuOpen] = useState(false);
   const [finding, setFinding] = useState(false);
   const main = useRef<HTMLElement>(null);
@@ -107,7 +107,7 @@ function connection() {
   return isStale() ? state("warn", "no leader") : state("ok", "live");
 }
 
-const problems = () => status.value?.Conditions.filter((it) => it.Severity !== "notice") ?? [];
+const problems = () => status.value?.Conditions.filter(isProblem) ?? [];
 
 const problemTone = () => (problems()[0]?.Severity === "critical" ? "bad" : "warn");
 
@@ -166,5 +166,18 @@ function Content({ section, object }: { section: string; object: string }) {
   if (!status.value) return !outage.value && <Skeleton />;
   if (found?.watches && !loaded.objects) return !error && <Skeleton />;
   if (object && found?.one) return <found.one name={object} />;
+  if (isWithheld(section)) return <Withheld />;
   return found?.list ? <found.list /> : <Missing kind="page" name={section} />;
 }
+
+const Withheld = () => (
+  <Page title="No access">
+    <Card>
+      <Empty
+        icon="secrets"
+        title="Your role does not include this page"
+        text="An admin can give you another role."
+      />
+    </Card>
+  </Page>
+);

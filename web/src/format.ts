@@ -48,7 +48,9 @@ const MOMENT = new Intl.DateTimeFormat("en", {
 /** The date and the time of day, in the browser's zone. */
 export const moment = (time: string) => MOMENT.format(new Date(time).getTime() || 0);
 
-export const sentence = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
+/** Makes the first letter a capital, unless the text begins with a name such as `compose.yaml`. */
+export const sentence = (text: string) =>
+  /^[\w-]+[._/]\w/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1);
 
 /** An image's name without the digest to which it is pinned. */
 export const imageName = (image: string) => image.replace(/@sha256:\w+$/, "");
@@ -77,6 +79,11 @@ export const shellWords = (words: string[]) =>
 
 /** A share from 0 to 1. One that is tiny but not zero does not read as zero. */
 export const percent = (share: number) =>
-  share > 0 && share < 0.001 ? "< 0.1 %" : `${Number((100 * share).toFixed(1))} %`;
+  share > 0 && share < 0.001 ? "< 0.1%" : `${Number((100 * share).toFixed(1))}%`;
 
 export const latency = (ms: number) => (ms < 1000 ? `${digits(ms)} ms` : `${digits(ms / 1000)} s`);
+
+/** The first `max` names, and how many others there are. */
+export const firstNames = (names: string[], max = 5) =>
+  names.slice(0, max).join(", ") +
+  (names.length > max ? ` and ${number(names.length - max)} more` : "");

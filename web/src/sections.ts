@@ -107,3 +107,10 @@ export function sections(): Record<string, Section[]> {
   );
   return Object.fromEntries(allowed.filter(([, all]) => all.length));
 }
+
+/** Whether the section exists, but not for the caller's role. */
+export const isWithheld = (path: string) =>
+  inCluster() &&
+  Object.values(CLUSTER)
+    .flat()
+    .some((it) => it.path === path && it.needs && !may(it.needs));

@@ -4,8 +4,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { V1 } from "../src/api/client";
 import type { Service } from "../src/api/docker";
-import { applications, applicationState, type Sources } from "../src/state/applications";
-import { weakestBackup } from "../src/state/applications";
+import {
+  applications,
+  applicationState,
+  type Sources,
+  weakestBackup,
+} from "../src/state/applications";
 import type { Route } from "../src/state/routes";
 
 type Volume = V1["Volume"];
@@ -82,7 +86,7 @@ await test("an application is green only while visitors are served and its datab
 
 await test("the backup of an application is that of its worst volume", () => {
   const backedUp = { Policy: { Backup: {} }, LastBackup: {} };
-  const proved = (At: string) => ({ ...backedUp, LastRehearsal: { At } });
+  const proved = (BackupAt: string) => ({ ...backedUp, LastRehearsal: { BackupAt } });
   const bestFirst: [string, object][] = [
     ["turned off", { Declared: { Off: ["backups"] } }],
     ["proved", proved("2030-01-02T00:00:00Z")],

@@ -123,7 +123,7 @@ async function usage(ui: Dashboard) {
   await ui.visit("Stacks", "shop");
   const chart = (name: string) => ui.card("Usage").getByRole("figure").filter({ hasText: name });
   await see(chart("Memory"), /shop_web [1-9][\d.]* [KM]iB/);
-  await see(chart("CPU"), /shop_web [\d.]+ %/);
+  await see(chart("CPU"), /shop_web [\d.]+%/);
   await ui.judge("stack");
 }
 

@@ -32,6 +32,8 @@ async function viewer(ui: Dashboard) {
   assert.equal(await ui.page.locator(".load").count(), 0, "the meters of nodes would be empty");
   const all = { Stacks: "shop", Services: "shop_web", Nodes: "manager1" };
   assert.deepEqual([...(await tour(ui, all, /hunter2/))], []);
+  await ui.page.evaluate(`location.hash = "#/audit"`);
+  await see(ui.page, "Your role does not include this page");
   await ui.visit("Services", "shop_web", "Logs");
   await see(ui.page, "started");
   assert.equal(

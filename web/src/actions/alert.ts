@@ -1,6 +1,7 @@
 // What can be done to the receivers of alerts, and to silences.
 
 import { request, v1, type V1 } from "../api/client";
+import { counted, sentence } from "../format";
 import type { Action } from "../ui/action";
 
 const TYPES = {
@@ -66,7 +67,7 @@ export const addReceiver: Action<"url" | "type" | "name" | "severity" | "cluster
       ],
     );
     const text = warnings.length ? `\`${added.Name}\` was added.` : tested(added.Name);
-    if (added.Type !== "webhook") return warnings.length ? { text, warnings } : text;
+    if (added.Type !== "webhook") return { text, warnings };
     const key = "This key signs its requests, and is not shown again.";
     return { text: `${text} ${key}`, value: added.Key, warnings };
   },
@@ -92,7 +93,8 @@ export const removeReceiver = (name: string): Action => ({
   text: "It gets no more alerts, and the messages that wait for it are dropped.",
   danger: true,
   command: () => ["alert", "rm", name],
-  run: () => v1("delete", "/receivers/{name}", { name }),
+  run: () =>
+    v1("delete", "/receivers/{name}", { name }).then(() => `\`${name}\` gets no more alerts.`),
 });
 
 type Silencing = Record<"subject" | "kind" | "hours" | "comment", string>;
@@ -115,6 +117,7 @@ async function addSilence({ subject, kind, hours, comment }: Silencing) {
   const about = { Kind: kind || null, Subject: subject || null };
   const body = { ...about, Seconds: 3600 * Number(hours), Comment: comment };
   await v1("post", "/silences", { body });
+  return `These alerts are held back for ${counted(Number(hours), "hour")}.`;
 }
 
 /** Silences one condition. */
@@ -122,7 +125,7 @@ export function silence({ Kind, Subject }: V1["Condition"]): Action<"hours" | "c
   const about = { kind: Kind, subject: Subject.Name };
   return {
     verb: "Silence",
-    object: `${Kind} of ${Subject.Name}`,
+    object: `“${sentence(Kind.replaceAll("_", " "))}” of ${Subject.Name}`,
     needs: "admin",
     text: "No alert is sent for it meanwhile. It stays on this page.",
     fields: HOW_LONG,
@@ -160,5 +163,5 @@ export const endSilence = ({ ID, Subject }: V1["Silence"]): Action => ({
   needs: "admin",
   text: "The problems that it has held back are sent, if they are still there.",
   command: () => ["alert", "unsilence", ID],
-  run: () => request("DELETE", `/api/shoal/v1/silences/${ID}`),
+  run: () => request("DELETE", `/api/shoal/v1/silences/${ID}`).then(() => "The silence has ended."),
 });

@@ -3,12 +3,14 @@
 import { hasRole, v1, type V1 } from "../api/client";
 import { sentence, shellWords, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
-import { RETENTION, RETENTION_KEYS, type Retention, retentionText } from "../state/volumes";
-import type { Action, Field, Handover } from "../ui/action";
+import { STACK_LABEL } from "../state/objects";
+import { type Retention, RETENTION, RETENTION_KEYS, retentionText } from "../state/volumes";
+import type { Action, Outcome } from "../ui/action";
+import type { Field } from "../ui/field";
 import { Note } from "../ui/layout";
 import { Command } from "../ui/text";
 import { CREDENTIAL_FIELDS, newPassword, secretMaker, secretName } from "./credentials";
-import { told } from "./outcome";
+import { joined } from "./outcome";
 import {
   argument,
   CLUSTER_STATE,
@@ -107,7 +109,7 @@ function flags(old: Settings | null, values: Values) {
 
 function Consequences(props: { old: Settings | null; values: Values; owner?: string | null }) {
   const { old, values, owner } = props;
-  const label = owner ? [`--label=com.docker.stack.namespace=${owner}`] : [];
+  const label = owner ? [`--label=${STACK_LABEL}=${owner}`] : [];
   const isMoved = old && old.To !== values.to?.trim();
   return (
     <>
@@ -131,9 +133,9 @@ function Consequences(props: { old: Settings | null; values: Values; owner?: str
 }
 
 /** Only a backup shows that the settings work. */
-const firstBackup = (outcome: Promise<Handover[]>, warnings: string[] = []) =>
+const firstBackup = (outcome: Promise<Outcome[]>, warnings: string[] = []) =>
   outcome.then(
-    (made) => told([...made, { text: "", warnings }]),
+    (made) => joined(made, warnings),
     (error: Error) => {
       throw new Error(
         `The settings are stored, but no backup was made with them.\n${error.message}`,

@@ -16,22 +16,24 @@ function exactly(_: string, value: unknown, context?: { source: string }) {
 export const readSpec = <Spec>(path: string) =>
   docker<{ Spec: Spec; Version: { Index: number } }>("GET", path, { reviver: exactly });
 
-/** Returns the daemon's warnings. */
-export async function changeSpec<Spec>(path: string, edit: (spec: Spec) => void, query = {}) {
-  for (let attempt = 1; ; attempt++) {
-    const { Spec: body, Version } = await readSpec<Spec>(path);
-    edit(body);
+/** Runs `attempt` again if somebody else has changed the object between its read and its write. */
+export async function againIfStale<T>(attempt: () => Promise<T>): Promise<T> {
+  for (let count = 1; ; count++) {
     try {
-      const options = { body, query: { ...query, version: Version.Index } };
-      const answer = await docker<{ Warnings?: string[] } | void>(
-        "POST",
-        `${path}/update`,
-        options,
-      );
-      return answer?.Warnings?.join("\n");
+      return await attempt();
     } catch (error) {
       const isStale = error instanceof ApiError && error.code === "out_of_date";
-      if (!isStale || attempt === ATTEMPTS_MAX) throw error;
+      if (!isStale || count === ATTEMPTS_MAX) throw error;
     }
   }
 }
+
+/** Returns the daemon's warnings. */
+export const changeSpec = <Spec>(path: string, edit: (spec: Spec) => void, query = {}) =>
+  againIfStale(async () => {
+    const { Spec: body, Version } = await readSpec<Spec>(path);
+    edit(body);
+    const options = { body, query: { ...query, version: Version.Index } };
+    const answer = await docker<{ Warnings?: string[] } | void>("POST", `${path}/update`, options);
+    return answer?.Warnings ?? [];
+  });

@@ -1,7 +1,8 @@
 // The part of the form for backups that makes the secret with a repository's password and keys.
 
 import { cluster } from "../state/cluster";
-import type { Field, Report } from "../ui/action";
+import type { Report } from "../ui/action";
+import type { Field } from "../ui/field";
 import { createSecret, updateSecret } from "./secret";
 
 type Values = Record<string, string>;

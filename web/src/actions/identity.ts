@@ -2,7 +2,8 @@
 
 import { v1, type V1 } from "../api/client";
 import { describeGrant } from "../state/objects";
-import type { Action, Field } from "../ui/action";
+import type { Action } from "../ui/action";
+import type { Field } from "../ui/field";
 
 type Identity = V1["Identity"];
 type GrantValues = Record<"role" | "stacks" | "hosts" | "ports", string>;
@@ -126,6 +127,7 @@ export const grant = ({ Name }: Identity): Action<keyof GrantValues> => ({
   command: (values) => ["user", "grant", ...grantFlags(grantOf(values)), Name],
   async run(values) {
     await v1("post", "/users/{name}/grant", { name: Name, body: grantOf(values) });
+    return `\`${Name}\` is now ${describeGrant(grantOf(values))}.`;
   },
 });
 
@@ -144,6 +146,7 @@ export function revoke({ Name }: Identity, held: V1["Grant"]): Action {
     command: () => ["user", "revoke", ...grantFlags(whole), Name],
     async run() {
       await v1("post", "/users/{name}/revoke", { name: Name, body: whole });
+      return `\`${Name}\` is no longer ${describeGrant(held)}.`;
     },
   };
 }
@@ -160,6 +163,7 @@ export function removeIdentity({ Name, Kind, Grants }: Identity): Action {
     command: () => [Kind === "token" ? "token" : "user", "rm", Name],
     async run() {
       await v1("delete", route, { name: Name });
+      return `\`${Name}\` has no access any more.`;
     },
   };
 }
@@ -173,18 +177,21 @@ export const endLogin = ({ Name }: Identity, { ID, Kind, Device }: V1["Login"]):
   command: () => ["user", "rm", `--login=${ID}`, Name],
   async run() {
     await v1("delete", "/users/{name}", { name: Name, query: { login: ID } });
+    return `That ${Kind} of \`${Name}\` no longer works.`;
   },
 });
 
-export const openPort: Action<"name"> = {
-  verb: "Open",
+/** For a port that is open already, this changes its name. */
+export const openPort = (port: V1["AccessPort"]): Action<"name"> => ({
+  verb: port.Open ? "Name" : "Open",
   object: "the access port",
   needs: "admin",
   text: "Every manager then serves the API and this dashboard over TLS, to those who have logged in.",
   fields: {
     name: {
       label: "Host name",
-      optional: true,
+      initial: port.Name ?? "",
+      optional: !port.Open,
       hint: "A name that leads to the managers, such as `shoal.example.com`. Browsers trust the port only under such a name.",
     },
   },
@@ -197,9 +204,18 @@ export const openPort: Action<"name"> = {
     if (failures.length) throw new Error(failures.join("\n"));
     const firewalls = report.Listeners.flatMap((it) => it.Firewall);
     const warnings = [...report.Warnings, ...new Set(firewalls)];
-    const text = "The access port is open.";
-    return warnings.length ? { text, warnings } : text;
+    return { text: "The access port is open.", warnings };
   },
+});
+
+export const closePort: Action = {
+  verb: "Close",
+  object: "the access port",
+  needs: "admin",
+  text: "Only those who are root on a manager can then use the cluster. Users, tokens and logins are kept, and work again once you open the port.",
+  danger: true,
+  command: () => ["access", "close"],
+  run: () => v1("post", "/access/close").then(() => "The access port is closed."),
 };
 
 export const startAudit: Action = {
@@ -208,5 +224,5 @@ export const startAudit: Action = {
   needs: "admin",
   text: "The managers record every change, login and terminal from now on.",
   command: () => ["audit", "start"],
-  run: () => v1("post", "/audit/start"),
+  run: () => v1("post", "/audit/start").then(() => "The managers now record everything."),
 };

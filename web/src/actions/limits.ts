@@ -2,7 +2,8 @@
 
 import type { Service } from "../api/docker";
 import { parseBytes } from "../format";
-import type { Action, Field } from "../ui/action";
+import type { Action } from "../ui/action";
+import type { Field } from "../ui/field";
 import { type Edit, editing } from "./service-edit";
 
 const CPUS = {
@@ -14,8 +15,9 @@ const CPUS = {
 
 const MEMORY = {
   measure: "MemoryBytes",
-  form: "a size, such as 512m or 2g",
-  read: parseBytes,
+  form: "a size with its unit, such as 512m or 2g",
+  // Nobody means 64 bytes by `64`.
+  read: (text: string) => (/^[1-9]\d{0,5}$/.test(text) ? undefined : parseBytes(text)),
   write: (bytes: number) => (bytes % 2 ** 20 ? `${bytes}` : `${bytes / 2 ** 20}m`),
 } as const;
 

@@ -3,12 +3,16 @@
 import { v1 } from "../api/client";
 import type { Node, NodeSpec } from "../api/docker";
 import { bytes } from "../format";
-import { Preview } from "../parts/plan";
 import { nodeName } from "../state/objects";
 import type { Action } from "../ui/action";
 import { changeSpec } from "./change";
+import { Preview } from "./plan";
 
-const change = ({ ID }: Node, edit: (spec: NodeSpec) => void) => changeSpec(`/nodes/${ID}`, edit);
+/** `result` completes a sentence that begins with the node's name. */
+async function change({ ID }: Node, result: string, edit: (spec: NodeSpec) => void) {
+  const warnings = await changeSpec(`/nodes/${ID}`, edit);
+  return { text: `\`${nodeName(ID)}\` ${result}.`, warnings };
+}
 
 export const drain = (node: Node): Action<"force"> => ({
   verb: "Drain",
@@ -26,7 +30,8 @@ export const drain = (node: Node): Action<"force"> => ({
   preview: () => <Preview load={() => v1("post", "/plan/drain", { body: { Nodes: [node.ID] } })} />,
   async run({ force }) {
     const body = { Force: !!force };
-    return (await v1("post", "/nodes/{name}/drain", { name: node.ID, body })).Warnings.join("\n");
+    const { Warnings } = await v1("post", "/nodes/{name}/drain", { name: node.ID, body });
+    return { text: `\`${nodeName(node.ID)}\` is being drained.`, warnings: Warnings };
   },
 });
 
@@ -36,7 +41,7 @@ export const activate = (node: Node): Action => ({
   needs: "admin",
   text: "It gets new tasks again.",
   command: () => ["node", "activate", nodeName(node.ID)],
-  run: () => change(node, (spec) => (spec.Availability = "active")),
+  run: () => change(node, "gets new tasks again", (spec) => (spec.Availability = "active")),
 });
 
 export const addLabel = (node: Node): Action<"key" | "value"> => ({
@@ -45,7 +50,8 @@ export const addLabel = (node: Node): Action<"key" | "value"> => ({
   needs: "admin",
   fields: { key: { label: "Key" }, value: { label: "Value", optional: true } },
   command: ({ key, value }) => ["node", "update", `--label-add=${key}=${value}`, nodeName(node.ID)],
-  run: ({ key, value }) => change(node, (spec) => (spec.Labels = { ...spec.Labels, [key]: value })),
+  run: ({ key, value }) =>
+    change(node, "has the new label", (spec) => (spec.Labels = { ...spec.Labels, [key]: value })),
 });
 
 export const removeLabel = (node: Node, key: string): Action => ({
@@ -55,17 +61,17 @@ export const removeLabel = (node: Node, key: string): Action => ({
   text: "Tasks whose constraints need it leave this node.",
   danger: true,
   command: () => ["node", "update", `--label-rm=${key}`, nodeName(node.ID)],
-  run: () => change(node, (spec) => delete spec.Labels[key]),
+  run: () => change(node, "no longer has that label", (spec) => delete spec.Labels[key]),
 });
 
 async function pruned(name: string, body: object) {
   const { Kinds } = await v1("post", "/nodes/{name}/prune", { name, body });
-  return `Freed ${bytes(Kinds.reduce((sum, it) => sum + it.FreedBytes, 0))}.`;
+  return `This has freed ${bytes(Kinds.reduce((sum, it) => sum + it.FreedBytes, 0))}.`;
 }
 
 export const prune = (id: string): Action<"all" | "containers"> => ({
   verb: "Prune",
-  object: nodeName(id),
+  object: id === "self" ? "this machine" : nodeName(id),
   needs: "admin",
   text: "This removes the build cache, and unused images without a name. Volumes stay, and so does what a service needs.",
   danger: true,

@@ -27,16 +27,20 @@ export const remove = (
   command: () => [kind, "rm", name],
   async run() {
     await docker("DELETE", `/${kind}s/${id.split("/").map(encodeURIComponent).join("/")}`);
+    return `The ${kind} \`${name}\` was removed.`;
   },
 });
 
-export const control = (verb: "start" | "stop" | "restart", name: string, id: string): Action => ({
+const CONTROLLED = { start: "started", stop: "stopped", restart: "restarted" };
+
+export const control = (verb: keyof typeof CONTROLLED, name: string, id: string): Action => ({
   verb: sentence(verb),
   object: name,
   needs: "admin",
   danger: verb !== "start",
   command: () => [verb, name],
-  run: () => docker("POST", `/containers/${id}/${verb}`),
+  run: () =>
+    docker("POST", `/containers/${id}/${verb}`).then(() => `\`${name}\` was ${CONTROLLED[verb]}.`),
 });
 
 export const renew = (host: string): Action => ({
@@ -44,5 +48,8 @@ export const renew = (host: string): Action => ({
   object: `the certificate of ${host}`,
   needs: "admin",
   command: () => ["cert", "renew", host],
-  run: () => v1("post", "/certificates/{name}/renew", { name: host }),
+  async run() {
+    await v1("post", "/certificates/{name}/renew", { name: host });
+    return `A new certificate for \`${host}\` is being ordered.`;
+  },
 });

@@ -5,7 +5,7 @@ import { ApiError, v1, type V1 } from "../api/client";
 import { bytes, latency, sentence } from "../format";
 import { nodeName } from "../state/objects";
 import { type Backups, snapshotId, stepsOf } from "../state/volumes";
-import type { Handover, Report } from "../ui/action";
+import type { Outcome, Report } from "../ui/action";
 
 type Volume = V1["Volume"];
 
@@ -43,15 +43,14 @@ export async function until<T, End>(read: Read<T>, judge: (now: T) => End | unde
   }
 }
 
-/** Joins outcomes. With a warning, the dialog stays open to show it. */
-export function told(outcomes: Handover[]): string | Handover {
-  const text = outcomes.flatMap((it) => it.text || []).join("\n");
-  const warnings = outcomes.flatMap((it) => it.warnings ?? []).map(sentence);
-  return warnings.length ? { text, warnings } : text;
-}
+/** Several outcomes as one, with further warnings. */
+export const joined = (outcomes: Outcome[], warnings: string[] = []): Outcome => ({
+  text: outcomes.map((it) => it.text).join("\n"),
+  warnings: [...outcomes.flatMap((it) => it.warnings ?? []), ...warnings],
+});
 
 /** Waits for all, and fails with the reasons of all that have failed. */
-export async function allOutcomes(outcomes: Promise<Handover>[]) {
+export async function allOutcomes(outcomes: Promise<Outcome>[]) {
   const ends = await Promise.allSettled(outcomes);
   const reasons = ends.flatMap((it) =>
     it.status === "rejected" ? (it.reason as Error).message : [],
@@ -62,13 +61,13 @@ export async function allOutcomes(outcomes: Promise<Handover>[]) {
 
 /** `what` names that which is backed up. */
 export const backupOutcome = (read: Read<Backups>, id: string, what: string) =>
-  until(read, ({ RunningBackup, LastBackup: made, FailedBackup: failed }): Handover | undefined => {
+  until(read, ({ RunningBackup, LastBackup: made, FailedBackup: failed }): Outcome | undefined => {
     if (made?.ID === id) {
       const pause = made.PauseMs ? ` Its tasks were paused for ${latency(made.PauseMs)}.` : "";
       const split = `the backup of ${what} is not of the same instant as those of the task's other volumes`;
       return {
         text: `${sentence(what)} is backed up as snapshot ${snapshotId(made.Snapshot)}, with ${bytes(made.SizeBytes)} of data.${pause}`,
-        warnings: [made.Warning, made.Split && `${split}: ${made.Split}`].flatMap((it) => it ?? []),
+        warnings: [made.Warning, made.Split && `${split}: ${made.Split}`],
       };
     }
     if (RunningBackup === id) return undefined;
@@ -99,7 +98,7 @@ export function reportStep({ Name, Operation, Problem }: Volume, report: Report)
 }
 
 export const operationOutcome = (volumeId: string, id: string, report: Report) =>
-  until(readVolume(volumeId), (volume): Handover | undefined => {
+  until(readVolume(volumeId), (volume): Outcome | undefined => {
     const { Name, NodeID, LastOperation: ended } = volume;
     if (ended?.ID === id) {
       const left = volume.AwaitsData ? "The volume has no data." : "The volume is as it was.";
@@ -127,5 +126,5 @@ export async function groupOutcome(volumeId: string, id: string, report: Report)
     (it) => it.ID !== volumeId && began && latest(it)?.StartedAt === began,
   );
   const outcomes = others.map((it) => operationOutcome(it.ID, latest(it)!.ID, report));
-  return told(await allOutcomes([operationOutcome(volumeId, id, report), ...outcomes]));
+  return joined(await allOutcomes([operationOutcome(volumeId, id, report), ...outcomes]));
 }

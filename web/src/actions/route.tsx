@@ -1,10 +1,10 @@
 // Adds, changes and removes routes. They are texts in a label of their service, and the daemon parses them.
 
-import { toChange } from "../api/client";
+import { canWrite, toChange } from "../api/client";
 import type { Service, ServiceSpec } from "../api/docker";
 import { sortedBy } from "../format";
 import { isJob, stackOf } from "../state/objects";
-import { type Action, canWrite, UndoneBy } from "../ui/action";
+import { type Action, UndoneBy } from "../ui/action";
 import { type Edit, editing } from "./service-edit";
 
 const LABEL = "shoal.routes";

@@ -2,14 +2,14 @@
 
 import { ANY_DEPLOYER, docker, hasRole, request, toChange } from "../api/client";
 import type { Secret, Service } from "../api/docker";
-import { cluster } from "../state/cluster";
-import { stackIn } from "../state/objects";
+import { firstNames } from "../format";
+import { useLoad } from "../state/load";
+import { allServices, STACK_LABEL, stackIn } from "../state/objects";
+import { hasFileOf, hasVariableOf, type SecretKind } from "../state/secrets";
+import { readContent, readStack } from "../state/stacks";
 import type { Action } from "../ui/action";
 import { Note } from "../ui/layout";
 
-export type SecretKind = "secret" | "config";
-
-const STACK_LABEL = "com.docker.stack.namespace";
 const DATA_HINT = "It is stored exactly as you type it, so add no line break after a password.";
 
 const toBase64 = (text: string) =>
@@ -20,11 +20,6 @@ export function textOf(base64: string): string | undefined {
   const bytes = Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
   const text = new TextDecoder().decode(bytes);
   return toBase64(text) === base64 && !/[\0\r]/.test(text) ? text : undefined;
-}
-
-export function usesSecret({ Spec }: Service, id: string) {
-  const { Secrets, Configs } = Spec.TaskTemplate.ContainerSpec;
-  return Secrets?.some((it) => it.SecretID === id) || Configs?.some((it) => it.ConfigID === id);
 }
 
 export const createSecret = (kind: SecretKind): Action<"name" | "stack" | "data"> => ({
@@ -70,7 +65,6 @@ export function updateSecret(kind: SecretKind, secret: Secret, text = ""): Actio
     verb: text ? "Edit" : "Replace",
     object: Spec.Name,
     needs: toChange(stack),
-    definedBy: stack,
     fields: { data: { label: "Data", type: "lines", initial: text, hint: DATA_HINT } },
     preview: () => <Effect kind={kind} secret={secret} />,
     command: () => [kind, "update", Spec.Name, "-"],
@@ -82,23 +76,45 @@ export function updateSecret(kind: SecretKind, secret: Secret, text = ""): Actio
   };
 }
 
+/** A stack's label does not tell, because a secret that was made by hand may have it too. */
+async function fileDefines(stack: string, kind: SecretKind, name: string) {
+  const newest = (await readStack(stack))?.Versions.at(-1);
+  const content = newest && (await readContent(stack, newest.Version));
+  return !!content && Object.hasOwn(kind === "secret" ? content.Secrets : content.Configs, name);
+}
+
 function Effect({ kind, secret }: { kind: SecretKind; secret: Secret }) {
-  const users = [...cluster.value.service.values()].filter((it) => usesSecret(it, secret.ID));
-  const names = users.slice(0, 10).map((it) => it.Spec.Name);
-  const restarts = (secret.Spec.Labels["shoal.on-change"] ?? "restart") === "restart";
-  const list = names.join(", ") + (users.length > names.length ? " and others" : "");
+  const { Name, Labels } = secret.Spec;
+  const stack = stackIn(Labels);
+  const isInFile = useLoad(secret.ID, async () => !!stack && fileDefines(stack, kind, Name)).data;
+  const restarts = (Labels["shoal.on-change"] ?? "restart") === "restart";
+  // A variable can't change in a running task.
+  const isReplaced = (it: Service) =>
+    hasVariableOf(it, kind, secret) || (restarts && hasFileOf(it, secret));
+  const names = (keep: (service: Service) => boolean) =>
+    firstNames(
+      allServices()
+        .filter(keep)
+        .map((it) => it.Spec.Name),
+    );
+  const [replaced, running] = [
+    names(isReplaced),
+    names((it) => hasFileOf(it, secret) && !isReplaced(it)),
+  ];
   return (
     <>
-      {users.length > 0 && (
-        <p>
-          {restarts ? "These services get new tasks" : "The file changes in the running tasks of"}:{" "}
-          {list}.
-        </p>
-      )}
+      {replaced && <p>These services get new tasks: {replaced}.</p>}
+      {running && <p>The file changes in the running tasks of {running}.</p>}
       {kind === "secret" && (
         <Note tone="warn">
           The old data can't be shown afterwards. This changes no password elsewhere: a database or
           a repository of backups keeps its old one until you change it there.
+        </Note>
+      )}
+      {isInFile && (
+        <Note tone="warn">
+          The next deployment of <code>{stack}</code> undoes this, unless you also change the data
+          where the stack's file takes it from, such as your <code>.env</code>.
         </Note>
       )}
     </>

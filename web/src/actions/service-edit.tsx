@@ -2,23 +2,19 @@
 
 import { toChange, v1 } from "../api/client";
 import type { Service, ServiceSpec } from "../api/docker";
-import { Preview } from "../parts/plan";
 import { stackOf } from "../state/objects";
-import type { Action, Handover } from "../ui/action";
+import type { Action } from "../ui/action";
 import { changeSpec, readSpec } from "./change";
+import { Preview } from "./plan";
 
 /** Changes only what the user has asked for, in a spec that was just read. It may throw to refuse. */
 export type Edit = (spec: ServiceSpec) => void;
 
-/** Warnings keep the dialog open, because a green message would pass them off as good news. */
-export function withWarnings(...texts: (string | null | undefined)[]): Handover | undefined {
-  const warnings = texts.flatMap((text) => (text ? text.split("\n") : []));
-  return warnings.length ? { text: "The change was accepted.", warnings } : undefined;
+/** `result` completes a sentence that begins with the service's name. */
+export async function change({ ID, Spec }: Service, edit: Edit, result: string, query = {}) {
+  const warnings = await changeSpec(`/services/${ID}`, edit, query);
+  return { text: `\`${Spec.Name}\` ${result}.`, warnings };
 }
-
-/** Returns the daemon's warnings. */
-export const change = ({ ID }: Service, edit: Edit, query = {}) =>
-  changeSpec(`/services/${ID}`, edit, query);
 
 export async function plan({ ID }: Service, edit: Edit) {
   const { Spec } = await readSpec<ServiceSpec>(`/services/${ID}`);
@@ -41,7 +37,7 @@ export function editing<Key extends string = never>(
     async run(values) {
       const edit = editOf(values);
       if (!edit) throw new Error("There is nothing to change yet.");
-      return withWarnings(await change(service, edit));
+      return change(service, edit, "is getting its new settings");
     },
   };
 }

@@ -2,14 +2,13 @@
 
 import { docker, toChange, v1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { imageName } from "../format";
-import { Preview } from "../parts/plan";
-import { stackIn, stackOf } from "../state/objects";
+import { counted, sentence } from "../format";
+import { go } from "../state/address";
+import { imageOf, stackIn, stackOf } from "../state/objects";
 import { useProgress } from "../state/progress";
-import { go } from "../state/route";
 import { type Action, UndoneBy } from "../ui/action";
-import { Note } from "../ui/layout";
-import { change, type Edit, plan, withWarnings } from "./service-edit";
+import { Preview, PromotionWarning } from "./plan";
+import { change, type Edit, plan } from "./service-edit";
 
 export function scale(service: Service): Action<"replicas"> {
   const { Name, Mode } = service.Spec;
@@ -37,7 +36,8 @@ export function scale(service: Service): Action<"replicas"> {
         )}
       </>
     ),
-    run: ({ replicas }) => change(service, to(replicas)).then(withWarnings),
+    run: ({ replicas }) =>
+      change(service, to(replicas), `is being scaled to ${counted(Number(replicas), "replica")}`),
   };
 }
 
@@ -52,7 +52,7 @@ export function restart(service: Service): Action {
     text: "All tasks are replaced in a rolling update. The settings stay as they are.",
     command: () => ["svc", "restart", service.Spec.Name],
     preview: () => <Preview load={() => plan(service, edit)} />,
-    run: () => change(service, edit).then(withWarnings),
+    run: () => change(service, edit, "is being restarted"),
   };
 }
 
@@ -66,13 +66,12 @@ export function rebalance(service?: Service): Action {
     text: "Tasks move to the nodes that have too few, one at a time. Each new task serves before the old one stops.",
     command: () => ["svc", "rebalance", service?.Spec.Name ?? false],
     preview: () => <Preview load={() => v1("post", "/plan/rebalance", { body })} />,
-    run: () => v1("post", "/rebalance", { body }),
+    run: () => v1("post", "/rebalance", { body }).then(() => "The tasks are being rebalanced."),
   };
 }
 
 export function setImage(service: Service): Action<"image" | "canary"> {
-  const { Name, TaskTemplate } = service.Spec;
-  const initial = imageName(TaskTemplate.ContainerSpec.Image);
+  const [{ Name }, initial] = [service.Spec, imageOf(service)];
   // The plan leaves the tag as it is, so that typing asks no registry.
   const unpinned =
     (image: string): Edit =>
@@ -110,8 +109,11 @@ export function setImage(service: Service): Action<"image" | "canary"> {
         task.ContainerSpec.Image = pinned.Image ?? name;
         if (pinned.Image) task.Placement = { ...task.Placement, Platforms: pinned.Platforms };
       };
-      const warnings = await change(service, edit, { shoalCanary: values.canary });
-      return withWarnings(pinned.Warning, warnings);
+      const result = values.canary ? "is trying the image in a canary" : "is getting the image";
+      const { text, warnings } = await change(service, edit, result, {
+        shoalCanary: values.canary,
+      });
+      return { text, warnings: [pinned.Warning, ...warnings] };
     },
   };
 }
@@ -127,43 +129,41 @@ export const rollBack = ({ ID, Spec }: Service, to: number): Action => ({
       load={() => v1("post", "/plan", { body: { RollBack: [Spec.Name], RollBackTo: to } })}
     />
   ),
-  run: () =>
-    v1("post", "/services/{name}/rollout", { name: ID, query: { action: "rollback", to } }),
+  async run() {
+    await v1("post", "/services/{name}/rollout", { name: ID, query: { action: "rollback", to } });
+    return `\`${Spec.Name}\` is going back to version ${to}.`;
+  },
 });
 
 const STEERING = {
-  pause: ["Pause", "No further task is replaced until the update is resumed."],
-  resume: ["Resume", "The remaining tasks are replaced."],
-  promote: ["Promote", "The canary's version replaces all tasks, in a rolling update."],
-  abort: ["Abort", "The service returns to the last version that reached every task."],
-} as const;
+  pause: { text: "No further task is replaced until the update is resumed.", result: "is paused" },
+  resume: { text: "The remaining tasks are replaced.", result: "goes on" },
+  promote: {
+    text: "The canary's version replaces all tasks, in a rolling update.",
+    result: "is going to all tasks",
+  },
+  abort: {
+    text: "The service returns to the last version that reached every task.",
+    result: "is being taken back",
+  },
+};
 
 /** The verdict can change while the dialog is open, so the dialog asks for it itself. */
-function PromotionWarning({ service }: { service: Service }) {
-  const health = useProgress(service).data?.CanaryHealth;
-  if (health === "failing") {
-    return (
-      <Note tone="bad">
-        This canary is failing. If you promote it, all visitors get the failing version. Abort it
-        instead, unless you know that the cause is elsewhere.
-      </Note>
-    );
-  }
-  return (
-    health === "unproven" && (
-      <Note tone="warn">There is no evidence yet that this canary works.</Note>
-    )
-  );
-}
+const Promotion = ({ service }: { service: Service }) => (
+  <PromotionWarning health={useProgress(service).data?.CanaryHealth} />
+);
 
 export const steer = (service: Service, action: keyof typeof STEERING): Action => ({
-  verb: STEERING[action][0],
+  verb: sentence(action),
   object: `the update of ${service.Spec.Name}`,
   needs: toChange(stackOf(service)),
-  text: STEERING[action][1],
-  preview: () => action === "promote" && <PromotionWarning service={service} />,
+  text: STEERING[action].text,
+  preview: () => action === "promote" && <Promotion service={service} />,
   command: () => ["svc", "rollout", action, service.Spec.Name],
-  run: () => v1("post", "/services/{name}/rollout", { name: service.ID, query: { action } }),
+  async run() {
+    await v1("post", "/services/{name}/rollout", { name: service.ID, query: { action } });
+    return `The update of \`${service.Spec.Name}\` ${STEERING[action].result}.`;
+  },
 });
 
 export const runNow = ({ ID, Spec }: Service): Action => ({
@@ -171,15 +171,23 @@ export const runNow = ({ ID, Spec }: Service): Action => ({
   object: `${Spec.Name} now`,
   needs: toChange(stackIn(Spec.Labels)),
   command: () => ["svc", "run-now", Spec.Name],
-  run: async () => void (await v1("post", "/services/{name}/runs", { name: ID })),
+  async run() {
+    await v1("post", "/services/{name}/runs", { name: ID });
+    return `A new run of \`${Spec.Name}\` is starting.`;
+  },
 });
 
 export const removeService = ({ ID, Spec }: Service): Action => ({
   verb: "Remove",
   object: Spec.Name,
   needs: toChange(stackIn(Spec.Labels)),
+  definedBy: stackIn(Spec.Labels),
   text: "Its tasks stop, and its versions are forgotten. Its volumes stay.",
   danger: true,
   command: () => ["svc", "rm", Spec.Name],
-  run: () => docker("DELETE", `/services/${ID}`).then(() => go("services")),
+  async run() {
+    await docker("DELETE", `/services/${ID}`);
+    go("services");
+    return `\`${Spec.Name}\` was removed.`;
+  },
 });

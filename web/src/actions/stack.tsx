@@ -1,9 +1,12 @@
 // What can be done to a stack.
 
 import { request, toChange, v1, type V1 } from "../api/client";
-import { Preview } from "../parts/plan";
+import { useLoad } from "../state/load";
+import { canaryHealth } from "../state/releases";
+import { readStack } from "../state/stacks";
 import type { Action } from "../ui/action";
 import { FileDiff } from "../ui/code";
+import { Preview, PromotionWarning } from "./plan";
 
 /** A file that is being edited. */
 export interface Draft {
@@ -14,7 +17,7 @@ export interface Draft {
 }
 
 const PRUNE = {
-  prune: { label: "Remove what the file no longer has", type: "checkbox" },
+  prune: { label: "Remove what the file no longer has (--prune)", type: "checkbox" },
 } as const;
 
 export function deploy(stack: string, draft: Draft, done: () => void): Action<"prune"> {
@@ -26,6 +29,7 @@ export function deploy(stack: string, draft: Draft, done: () => void): Action<"p
     verb: "Deploy",
     object: stack,
     needs: toChange(stack),
+    text: "This deploys the text in the editor. The command below does the same if you first save that text as `compose.yaml`.",
     fields: PRUNE,
     command: ({ prune }) => ["stack", "deploy", "-c", "compose.yaml", prune && "--prune", stack],
     preview: ({ prune }) => (
@@ -62,7 +66,10 @@ export function rollBackStack(
     text: `${warning}The services get the images and settings of that version again. The data in volumes stays as it is, and migrations are not undone.`,
     fields: {
       ...PRUNE,
-      secrets: { label: "Also give secrets the data of that version", type: "checkbox" },
+      secrets: {
+        label: "Also give secrets the data of that version (--restore-secrets)",
+        type: "checkbox",
+      },
     },
     command: ({ prune, secrets }) => [
       ...["stack", "rollback", `--to=${To}`],
@@ -71,27 +78,38 @@ export function rollBackStack(
       name,
     ],
     preview: (values) => <Preview of={JSON.stringify(values)} load={() => send(true, values)} />,
-    run: async (values) => (await send(false, values)).Warnings.join("\n"),
+    // The plan has shown the warnings.
+    run: (values) => send(false, values).then(() => `\`${name}\` is going back to version ${To}.`),
   };
 }
 
-export const promoteStack = (name: string, isFailing = false): Action => ({
+/** The verdict can change while the dialog is open, so the dialog asks for it itself. */
+function Promotion({ name }: { name: string }) {
+  const stack = useLoad(name, () => readStack(name), { everyMs: 2000 }).data;
+  return <PromotionWarning health={stack && canaryHealth(stack)} />;
+}
+
+export const promoteStack = (name: string): Action => ({
   verb: "Promote",
-  object: name,
+  object: `the canary of ${name}`,
   needs: toChange(name),
-  danger: isFailing,
-  text: isFailing
-    ? "The canary is failing. If you promote it, all visitors get the version that fails."
-    : "All services get the version of the canary, and so do all visitors.",
+  text: "All services get the version of the canary, and so do all visitors.",
+  preview: () => <Promotion name={name} />,
   command: () => ["stack", "promote", name],
-  run: () => v1("post", "/stacks/{name}/promote", { name }),
+  async run() {
+    await v1("post", "/stacks/{name}/promote", { name });
+    return `All services of \`${name}\` are getting the version of the canary.`;
+  },
 });
 
 export const abortStack = (name: string): Action => ({
   verb: "Abort",
-  object: name,
+  object: `the deployment of ${name}`,
   needs: toChange(name),
   text: "The deployment stops, and its services go back to the version before it where that is safe. What a migration has done is not undone.",
   command: () => ["stack", "abort", name],
-  run: () => v1("post", "/stacks/{name}/abort", { name }),
+  async run() {
+    await v1("post", "/stacks/{name}/abort", { name });
+    return `The deployment of \`${name}\` is aborted.`;
+  },
 });

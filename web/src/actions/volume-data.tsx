@@ -5,10 +5,11 @@ import { bytes, moment, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
 import { nodeName } from "../state/objects";
 import { isHolderLost, snapshotId, wholeCopies } from "../state/volumes";
-import type { Action, Field, Report } from "../ui/action";
+import type { Action, Report } from "../ui/action";
+import type { Field } from "../ui/field";
 import { Note } from "../ui/layout";
 import { Prose, When } from "../ui/text";
-import { allOutcomes, groupOutcome, newId, operationOutcome, told } from "./outcome";
+import { allOutcomes, groupOutcome, joined, newId, operationOutcome } from "./outcome";
 import { argument, toChangeVolume } from "./volume";
 
 type Volume = V1["Volume"];
@@ -136,7 +137,7 @@ export const restore = (volume: Volume, backup: V1["ListedBackup"]): Action<stri
     const outcomes = await allOutcomes(
       Begun.map((it) => operationOutcome(it.VolumeID, it.ID, report)),
     );
-    return told([...outcomes, { text: "", warnings: Notes }]);
+    return joined(outcomes, Notes);
   },
 });
 

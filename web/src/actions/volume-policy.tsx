@@ -1,20 +1,20 @@
 // Changes the settings of a volume: what all such dialogs share, and those for copies and writers.
 
-import { ApiError, v1, type V1 } from "../api/client";
+import { v1, type V1 } from "../api/client";
 import { bytes, parseBytes, sentence } from "../format";
 import { useLoad } from "../state/load";
 import { nodeName } from "../state/objects";
 import { isHolderLost, problemsOf, spanFlag, spanText, wholeCopies } from "../state/volumes";
 import type { Action, Report } from "../ui/action";
-import { Note } from "../ui/layout";
+import { Note, Warnings } from "../ui/layout";
 import { Prose } from "../ui/text";
+import { againIfStale } from "./change";
 import { readVolume, reportStep, until } from "./outcome";
 import { argument, toChangeVolume } from "./volume";
 
 type Volume = V1["Volume"];
 type Policy = V1["VolumePolicy"];
 
-const ATTEMPTS_MAX = 5;
 /** The dialog stops waiting once a problem has lasted for this long. The cluster goes on trying. */
 const PROBLEM_MS_MAX = 15_000;
 
@@ -25,30 +25,20 @@ const review = async (id: string, body: Policy) =>
  * Edits the settings as they are now, so that all which `edit` leaves alone stay. Returns the volume
  * as it was, and the leader's warnings.
  */
-export async function changePolicy({ ID }: Volume, edit: (policy: Policy) => Policy) {
-  for (let attempt = 1; ; attempt++) {
+export const changePolicy = ({ ID }: Volume, edit: (policy: Policy) => Policy) =>
+  againIfStale(async () => {
     const volume = await readVolume(ID)();
     const body = { Before: volume.Policy, Policy: edit(volume.Policy) };
     const warnings = await review(ID, body.Policy);
-    try {
-      await v1("put", "/volumes/{name}/policy", { name: ID, body });
-      return { before: volume, warnings };
-    } catch (error) {
-      const isStale = error instanceof ApiError && error.code === "out_of_date";
-      if (!isStale || attempt === ATTEMPTS_MAX) throw error;
-    }
-  }
-}
+    await v1("put", "/volumes/{name}/policy", { name: ID, body });
+    return { before: volume, warnings };
+  });
 
 /** The leader's warnings about new settings. What it refuses, it says when they are sent. */
 export function Review({ volume, policy }: { volume: Volume; policy: Policy }) {
   const load = () => review(volume.ID, policy);
   const { data } = useLoad(volume.ID, load, { on: [JSON.stringify(policy)], noRetry: true });
-  return data?.map((text) => (
-    <Note tone="warn">
-      <Prose text={sentence(text)} />
-    </Note>
-  ));
+  return <Warnings texts={data} />;
 }
 
 /** Unlike a service, a volume keeps such a change through deployments, until the file changes too. */

@@ -2,17 +2,17 @@
 
 import { hasRole, toChange, v1, type V1 } from "../api/client";
 import { latency } from "../format";
+import { go } from "../state/address";
 import { nodeName } from "../state/objects";
-import { go } from "../state/route";
 import { snapshotId } from "../state/volumes";
 import type { Action, Report } from "../ui/action";
 import {
   allOutcomes,
   backupOutcome,
   checkVerdict,
+  joined,
   newId,
   readVolume,
-  told,
   until,
 } from "./outcome";
 
@@ -51,7 +51,7 @@ export const backUp = (volume: Volume): Action => ({
     ? "The other volumes that its task writes are backed up at the same instant. The task may be paused for a moment."
     : "Its tasks keep running, but may be paused for a moment.",
   command: () => ["volume", "backup", argument(volume)],
-  run: async (_, report) => told(await makeBackup(volume, report)),
+  run: async (_, report) => joined(await makeBackup(volume, report)),
 });
 
 export const rehearse = (volume: Volume): Action => ({
@@ -154,7 +154,7 @@ export const backUpCluster: Action = {
   object: CLUSTER_STATE,
   needs: "admin",
   command: () => ["swarm", "backup"],
-  run: async (_, report) => told(await makeClusterBackup(report)),
+  run: async (_, report) => joined(await makeClusterBackup(report)),
 };
 
 export const checkCluster: Action = {

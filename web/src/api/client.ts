@@ -1,6 +1,6 @@
 // Requests to the page's server, and through it to the daemon. docs/reference/dashboard.md has the protocol.
 
-import { Observable } from "../state/observable";
+import { Observable } from "../observable";
 import type { components, paths } from "./schema";
 
 /** The types of `/shoal/v1`, by their names in the OpenAPI document. */
@@ -55,10 +55,15 @@ export const lockOf = (stack: string) =>
     ? session.value.locks?.find((it) => it.Name === stack)?.Reason
     : undefined;
 
+/** Whether the caller has this right now. */
 export const may = (right: Right) =>
   right === "admin"
     ? hasRole("admin")
     : hasRole("deployer", right.deployerOf) && !lockOf(right.deployerOf);
+
+/** Whether the page may offer a change. It offers none under `--read-only`. */
+export const canWrite = (needs: Right) =>
+  typeof session.value === "object" && !session.value.ReadOnly && may(needs);
 
 /** A command for a hint, unless the caller would be refused it. */
 export const ifAllowed = (right: Right, command: string) => (may(right) ? command : undefined);
@@ -82,6 +87,8 @@ export const serverGone = () =>
 
 /** Asking again would not help, and would fill the audit log. */
 export const isForbidden = (error: unknown) => error instanceof ApiError && error.status === 403;
+
+export const isNotFound = (error: unknown) => error instanceof ApiError && error.status === 404;
 
 export const token = () => localStorage.getItem("token") ?? "";
 
@@ -123,14 +130,14 @@ export const docker = <T = void>(method: string, path: string, options?: Options
 
 type Method = "get" | "post" | "put" | "delete";
 type Unprefixed<P> = P extends `/shoal/v1${infer Rest}` ? Rest : never;
-export type Route = Unprefixed<keyof paths>;
-type Operation<M extends Method, R extends Route> = paths[`/shoal/v1${R}`][M];
+export type Endpoint = Unprefixed<keyof paths>;
+type Operation<M extends Method, R extends Endpoint> = paths[`/shoal/v1${R}`][M];
 type Content<T> = T extends { content: infer Types } ? Types[keyof Types] : void;
 
-export type Answer<M extends Method, R extends Route> =
+export type Answer<M extends Method, R extends Endpoint> =
   Operation<M, R> extends { responses: infer All } ? Content<All[keyof All & number]> : never;
 
-export interface Call<M extends Method, R extends Route> {
+export interface Call<M extends Method, R extends Endpoint> {
   /** Stands for `{name}` in the route. */
   name?: string;
   query?: Operation<M, R> extends { parameters: { query?: infer Q } } ? Q & Query : never;
@@ -138,9 +145,12 @@ export interface Call<M extends Method, R extends Route> {
   signal?: AbortSignal;
 }
 
-export const v1Path = (route: Route, name = "") =>
+export const v1Path = (route: Endpoint, name = "") =>
   `/api/shoal/v1${route.replace("{name}", encodeURIComponent(name))}`;
 
 /** Calls a route of `/shoal/v1`. */
-export const v1 = <M extends Method, R extends Route>(method: M, route: R, call: Call<M, R> = {}) =>
-  request<Answer<M, R>>(method.toUpperCase(), v1Path(route, call.name), call);
+export const v1 = <M extends Method, R extends Endpoint>(
+  method: M,
+  route: R,
+  call: Call<M, R> = {},
+) => request<Answer<M, R>>(method.toUpperCase(), v1Path(route, call.name), call);

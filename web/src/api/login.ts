@@ -2,9 +2,9 @@
 //
 // The access port answers the routes below /shoal/v1/login/ itself, because they need no token.
 
+import { Observable } from "../observable";
 import { ApiError, onPort, request, session, type Session, type V1 } from "./client";
 import { followLocks } from "./locks";
-import { Observable } from "../state/observable";
 
 /** Why the last attempt to log in has failed. */
 export const loginFailure = new Observable<Error | undefined>(undefined);

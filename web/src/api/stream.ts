@@ -1,7 +1,10 @@
 // Answers that do not end. Each has a web socket of its own.
 
 import {
+  type Answer,
   ApiError,
+  type Call,
+  type Endpoint,
   isForbidden,
   onPort,
   request,
@@ -10,7 +13,6 @@ import {
   v1Path,
   withQuery,
 } from "./client";
-import type { Answer, Call, Route } from "./client";
 
 const RETRY_MS_MIN = 250;
 const RETRY_MS_MAX = 4000;
@@ -112,7 +114,7 @@ export function followPath<Line>(path: () => string, follower: Follower<Line>): 
 }
 
 /** Follows a route of `/shoal/v1`. `call` is asked for each connection. */
-export const follow = <R extends Route>(
+export const follow = <R extends Endpoint>(
   route: R,
   call: () => Call<"get", R>,
   follower: Follower<Answer<"get", R>>,

@@ -6,8 +6,7 @@ import { counted } from "../format";
 import { AuditRecords } from "../parts/audit";
 import { useLoad } from "../state/load";
 import { Do } from "../ui/action";
-import { Note, Page, Unread } from "../ui/layout";
-import { Prose } from "../ui/text";
+import { Note, Page, Unread, Warnings } from "../ui/layout";
 
 export function Audit() {
   const load = (signal: AbortSignal) => v1("get", "/audit/status", { signal });
@@ -27,22 +26,16 @@ export function Audit() {
           {!data.Chosen && " They record everything once the cluster has a user."}
         </Note>
       )}
-      {data?.Managers.flatMap(problems).map((text) => (
-        <Note tone="warn">
-          <Prose text={text} />
-        </Note>
-      ))}
+      <Warnings texts={data?.Managers.flatMap(problems)} />
       <AuditRecords />
     </Page>
   );
 }
 
-const problems = ({ Name, Problem, Lost, Deliveries }: V1["AuditManager"]) =>
-  [
-    Problem && `\`${Name}\` can't write its records: ${Problem}`,
-    Lost > 0 && `\`${Name}\` has lost ${counted(Lost, "record")}.`,
-    ...Deliveries.map(
-      (it) =>
-        it.Problem && `\`${Name}\` can't send its records to \`${it.Receiver}\`: ${it.Problem}`,
-    ),
-  ].filter((text): text is string => !!text);
+const problems = ({ Name, Problem, Lost, Deliveries }: V1["AuditManager"]) => [
+  Problem && `\`${Name}\` can't write its records: ${Problem}`,
+  Lost > 0 && `\`${Name}\` has lost ${counted(Lost, "record")}.`,
+  ...Deliveries.map(
+    (it) => it.Problem && `\`${Name}\` can't send its records to \`${it.Receiver}\`: ${it.Problem}`,
+  ),
+];

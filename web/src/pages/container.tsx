@@ -1,24 +1,24 @@
 // The containers of the machine that the page talks to, and one of them.
 
 import { control, remove } from "../actions/object";
-import { ApiError } from "../api/client";
+import { canWrite, isNotFound } from "../api/client";
 import type { Container } from "../api/docker";
 import { containerLogs } from "../api/logs";
 import { imageName, shellWords, shortId } from "../format";
 import { Conditions } from "../parts/conditions";
 import { Link } from "../parts/links";
 import { Logs } from "../parts/logs";
-import { code, environment, labelLines, resources } from "../parts/settings";
+import { environment, labelLines, resources } from "../parts/settings";
 import { ContainerTable } from "../parts/tables";
 import { Terminal } from "../parts/terminal";
 import { Usage } from "../parts/usage";
+import { href } from "../state/address";
 import { useEngine } from "../state/load";
 import { containerState } from "../state/objects";
-import { href } from "../state/route";
 import { inCluster, onlyHere } from "../state/status";
-import { canWrite, Do } from "../ui/action";
+import { Do } from "../ui/action";
 import { Card, Facts, Loaded, Missing, Page, Tabs } from "../ui/layout";
-import { Prose, When } from "../ui/text";
+import { code, Prose, When } from "../ui/text";
 
 export const Containers = () => (
   <Page title="Containers" summary={onlyHere()}>
@@ -30,7 +30,7 @@ export const Containers = () => (
 
 export function ContainerPage({ name }: { name: string }) {
   const found = useEngine<Container>(`/containers/${encodeURIComponent(name)}/json`, "container");
-  if (found.error instanceof ApiError && found.error.status === 404) {
+  if (isNotFound(found.error)) {
     return <Missing kind="container" name={shortId(name)} />;
   }
   return <Loaded from={found}>{(container) => <Found container={container} />}</Loaded>;

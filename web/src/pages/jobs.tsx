@@ -3,14 +3,14 @@
 import { runNow } from "../actions/service";
 import { ifAllowed, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { sortedBy } from "../format";
+import { moment, sortedBy } from "../format";
 import { serviceLink } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
-import { moment, runHref, runState, Schedule, took, useRuns } from "../parts/runs";
+import { runHref, runState, Schedule, took, useRuns } from "../parts/runs";
 import { rangeOfRun } from "../range";
+import { address, href } from "../state/address";
 import { cluster } from "../state/cluster";
-import { isJob, scheduleOf, serviceState, tasksOf } from "../state/objects";
-import { href, route } from "../state/route";
+import { isJob, scheduleOf, serviceNamed, serviceState, tasksOf } from "../state/objects";
 import { Do } from "../ui/action";
 import { Card, Empty, Loaded, Missing, Page } from "../ui/layout";
 import { Table } from "../ui/table";
@@ -80,7 +80,8 @@ export function Jobs() {
 
 /** The address is `#/jobs/NAME/RUN`. Without a number it shows the newest run that has begun. */
 export function RunPage({ name }: { name: string }) {
-  const service = [...cluster.use().service.values()].find((it) => it.Spec.Name === name);
+  cluster.use();
+  const service = serviceNamed(name);
   if (!service || !scheduleOf(service)) return <Missing kind="scheduled job" name={name} />;
   return <KeptRun service={service} />;
 }
@@ -95,7 +96,7 @@ const summary = (run: V1["Run"]) =>
 
 function KeptRun({ service }: { service: Service }) {
   const { Name } = service.Spec;
-  const wanted = route.use()[2] ?? service.Shoal?.LastRun?.Run ?? 1;
+  const wanted = address.use()[2] ?? service.Shoal?.LastRun?.Run ?? 1;
   const runs = useRuns(service);
   const begun = runs.data?.Runs.filter((it) => it.StartedAt) ?? [];
   const index = begun.findIndex((it) => it.Run === Number(wanted));

@@ -5,7 +5,6 @@ import type { Image, Network } from "../api/docker";
 import { bytes, shortId, sortedBy } from "../format";
 import { Events } from "../parts/events";
 import { usedBy } from "../parts/links";
-import { code } from "../parts/settings";
 import { useContainers } from "../parts/tables";
 import { cluster } from "../state/cluster";
 import { useEngine } from "../state/load";
@@ -14,7 +13,7 @@ import { inCluster, onlyHere } from "../state/status";
 import { Do } from "../ui/action";
 import { Card, Loaded, Page } from "../ui/layout";
 import { Table } from "../ui/table";
-import { When } from "../ui/text";
+import { code, When } from "../ui/text";
 
 export function Images() {
   const containers = useContainers().data;

@@ -11,19 +11,19 @@ import { Events } from "../parts/events";
 import { nodeLink } from "../parts/links";
 import { LoadGauge, type Measure, MEASURES, useNodeLoads } from "../parts/node-load";
 import { NodeLoss, NodeLosses } from "../parts/node-loss";
-import { code, resources } from "../parts/settings";
+import { resources } from "../parts/settings";
 import { TaskCard } from "../parts/tables";
 import { Usage } from "../parts/usage";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
 import { canDie } from "../state/node-losses";
 import { hasEnded, nodeName, nodeRole, nodeState, state, urgency } from "../state/objects";
-import { href } from "../state/route";
 import { status } from "../state/status";
 import { Do } from "../ui/action";
-import { Card, Facts, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
+import { Card, Facts, Loaded, Missing, Page, Tabs, Warnings } from "../ui/layout";
 import { type Column, Table } from "../ui/table";
-import { Badge, Prose, When } from "../ui/text";
+import { Badge, code, Prose, When } from "../ui/text";
 
 export function Nodes() {
   const { node, tasksByNode } = cluster.use();
@@ -158,14 +158,7 @@ function Mesh({ node }: { node: string }) {
       <Loaded from={useLoad(node, load, { everyMs: 10_000 })}>
         {([check]) => (
           <>
-            {[check?.Error, ...(check?.FirewallWarnings ?? [])].map(
-              (text) =>
-                text && (
-                  <Note tone="warn">
-                    <Prose text={text} />
-                  </Note>
-                ),
-            )}
+            <Warnings texts={[check?.Error, ...(check?.FirewallWarnings ?? [])]} />
             <Table
               rows={check?.Peers ?? []}
               keyOf={(it) => it.ID}

@@ -2,19 +2,22 @@
 
 import { seesMachines, type V1 } from "../api/client";
 import { counted, number } from "../format";
-import { Applications, useApplications } from "../parts/applications";
+import { Applications } from "../parts/applications";
 import { Conditions } from "../parts/conditions";
 import { ClusterMap } from "../parts/map";
 import { ContainerTable } from "../parts/tables";
 import { Usage } from "../parts/usage";
+import { useApplications } from "../state/applications";
 import { cluster } from "../state/cluster";
-import { type State, state } from "../state/objects";
-import { outage, status } from "../state/status";
+import { state, type State } from "../state/objects";
+import { useStacks } from "../state/stacks";
+import { isProblem, outage, status } from "../state/status";
 import { Card, Loaded, Note, Page } from "../ui/layout";
+import { Prose } from "../ui/text";
 
 /** `applications` are their states. One can be red before the daemon reports a problem. */
 function verdict({ Conditions }: V1["Status"], applications: State[] | undefined) {
-  const problems = Conditions.filter((it) => it.Severity !== "notice");
+  const problems = Conditions.filter(isProblem);
   if (outage.value) return state("idle", "unknown");
   if (!problems.length) {
     const unwell = applications?.filter((it) => it.tone === "bad" || it.tone === "warn");
@@ -41,6 +44,11 @@ function OfMachine({ now }: { now: V1["Status"] }) {
       {now.Scope === "worker" && (
         <Note tone="busy">This node is a worker. Connect to a manager to see the cluster.</Note>
       )}
+      {now.Scope === "engine" && (
+        <Note tone="idle">
+          <Prose text="This machine is in no cluster. To deploy applications with addresses and backups, run `shoal init` on it. One machine is enough." />
+        </Note>
+      )}
       <Conditions />
       <Card title="Containers">
         <ContainerTable />
@@ -52,8 +60,9 @@ function OfMachine({ now }: { now: V1["Status"] }) {
 
 function OfCluster({ now }: { now: V1["Status"] }) {
   const { loaded, error } = cluster.use();
-  const applications = useApplications();
-  const states = applications.all?.map((it) => it.state);
+  const applications = useApplications(useStacks());
+  // While routes or requests can't be read, nobody knows that all is well.
+  const states = applications.error ? undefined : applications.all?.map((it) => it.state);
   return (
     <Page title="Overview" state={verdict(now, states)}>
       <Conditions />

@@ -1,6 +1,7 @@
 // The users and tokens that may come in through the access port, with their roles and logins.
 
 import {
+  closePort,
   createToken,
   endLogin,
   grant,
@@ -10,15 +11,15 @@ import {
   removeIdentity,
   revoke,
 } from "../actions/identity";
-import { ApiError, v1, type V1 } from "../api/client";
+import { isNotFound, onPort, v1, type V1 } from "../api/client";
 import { counted, printable, sentence } from "../format";
 import { AuditRecords } from "../parts/audit";
 import { Link } from "../parts/links";
+import { href } from "../state/address";
 import { useLoad } from "../state/load";
 import { describeGrant } from "../state/objects";
-import { href } from "../state/route";
 import { Do } from "../ui/action";
-import { Card, type EmptyProps, Facts, Loaded, Missing, Note, Page } from "../ui/layout";
+import { Card, type EmptyProps, Facts, Loaded, Missing, Note, Page, Unread } from "../ui/layout";
 import { Table } from "../ui/table";
 import { When } from "../ui/text";
 
@@ -45,7 +46,11 @@ const NO_TOKENS: EmptyProps = {
 };
 
 export function People() {
-  const port = useLoad("port", (signal) => v1("get", "/access", { signal }), REFRESH).data;
+  const { data: port, error } = useLoad(
+    "port",
+    (signal) => v1("get", "/access", { signal }),
+    REFRESH,
+  );
   const users = useLoad("users", (signal) => v1("get", "/users", { signal }), REFRESH);
   const tokens = useLoad("tokens", (signal) => v1("get", "/access-tokens", { signal }), REFRESH);
   const isOpen = port?.Open;
@@ -53,8 +58,9 @@ export function People() {
     <Page
       title="People"
       summary={port?.URL && `They come in through the access port, at ${port.URL}`}
-      actions={port && !isOpen && <Do action={openPort} text="Open the access port" primary />}
+      actions={port && <PortButtons port={port} />}
     >
+      <Unread error={error} />
       {port && !isOpen && (
         <Note tone="idle">
           The access port is closed. Users and tokens come in through it, so open it first.
@@ -67,6 +73,19 @@ export function People() {
         <Loaded from={tokens}>{(rows) => <Identities rows={rows} empty={NO_TOKENS} />}</Loaded>
       </Card>
     </Page>
+  );
+}
+
+function PortButtons({ port }: { port: V1["AccessPort"] }) {
+  if (!port.Open) return <Do action={openPort(port)} text="Open the access port" primary />;
+  // A page that the port itself serves would lock its user out.
+  return (
+    !onPort && (
+      <>
+        <Do action={openPort(port)} text="Name the port" />
+        <Do action={closePort} text="Close the port" />
+      </>
+    )
   );
 }
 
@@ -94,7 +113,7 @@ const Identities = ({ rows, empty }: { rows: Identity[]; empty: EmptyProps }) =>
 
 export function PersonPage({ name }: { name: string }) {
   const found = useLoad(name, (signal) => v1("get", "/users/{name}", { name, signal }), REFRESH);
-  if (found.error instanceof ApiError && found.error.status === 404) {
+  if (isNotFound(found.error)) {
     return <Missing kind="user or token" name={name} />;
   }
   const identity = found.data;

@@ -1,31 +1,46 @@
 // Secrets and configs. The data of a secret is written here, and never read.
 
 import { remove } from "../actions/object";
-import { createSecret, type SecretKind, textOf, updateSecret, usesSecret } from "../actions/secret";
-import { docker, may, toChange } from "../api/client";
+import { createSecret, textOf, updateSecret } from "../actions/secret";
+import { ANY_DEPLOYER, canWrite, docker, may, toChange } from "../api/client";
 import type { Secret } from "../api/docker";
 import { printable, sentence, sortedBy } from "../format";
-import { Link, usedBy } from "../parts/links";
+import { Link, serviceLink } from "../parts/links";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
 import { stackIn } from "../state/objects";
-import { href } from "../state/route";
+import { type SecretKind, type Users, useSecretUsers } from "../state/secrets";
 import { Do } from "../ui/action";
 import { Card, Empty, Facts, Loaded, Missing, Page } from "../ui/layout";
 import { Table } from "../ui/table";
-import { When } from "../ui/text";
+import { Some, When } from "../ui/text";
 
-type Row = Secret & { kind: SecretKind };
+type Row = Secret & { kind: SecretKind; users(): Users };
 
 function useRows(): Row[] {
   const { secret, config } = cluster.use();
+  const usersOf = useSecretUsers();
+  const row = (kind: SecretKind) => (it: Secret) => ({
+    ...it,
+    kind,
+    users: () => usersOf(kind, it),
+  });
   return [
-    ...Array.from(secret.values(), (it) => ({ ...it, kind: "secret" as const })),
-    ...Array.from(config.values(), (it) => ({ ...it, kind: "config" as const })),
+    ...Array.from(secret.values(), row("secret")),
+    ...Array.from(config.values(), row("config")),
   ];
 }
 
-const users = ({ ID }: Secret) => usedBy((service) => usesSecret(service, ID));
+function users(row: Row) {
+  const { services, volumes, isForCluster } = row.users();
+  const items = [
+    ...services.map(serviceLink),
+    ...volumes.map((it) => <Link to="volumes" name={it.ID} text={`backups of ${it.Name}`} />),
+    ...(isForCluster ? [<a href={href("volumes")}>backups of the cluster</a>] : []),
+  ];
+  return items.length > 0 && <Some items={items} max={4} />;
+}
 
 const removal = (it: Row) =>
   !users(it) && <Do action={remove(it.kind, it.Spec.Name, it.ID, stackIn(it.Spec.Labels))} />;
@@ -35,7 +50,11 @@ const replacement = (it: Row) => it.kind === "secret" && <Do action={updateSecre
 export const Secrets = () => (
   <Page
     title="Secrets and configs"
-    summary="You can write a secret here, but nobody can read it back."
+    summary={
+      canWrite(ANY_DEPLOYER)
+        ? "You can write a secret here, but nobody can read it back."
+        : "The data of a secret is never shown."
+    }
     actions={[
       <Do action={createSecret("config")} text="New config" />,
       <Do action={createSecret("secret")} text="New secret" primary />,
@@ -60,7 +79,7 @@ export const Secrets = () => (
           { title: "Kind", class: "wide", value: (it) => it.kind },
           { title: "Version", class: "wide", value: (it) => it.Shoal.Revision },
           { title: "Changed", class: "wide", cell: (it) => <When time={it.UpdatedAt} /> },
-          { title: "Used by", class: "wide", cell: users },
+          { title: "Used by", cell: users },
           { title: "", cell: (it) => [replacement(it), removal(it)] },
         ]}
       />
@@ -77,7 +96,7 @@ export function SecretPage({ name }: { name: string }) {
     Stack: stack && <Link to="stacks" name={stack} />,
     Version: found.Shoal.Revision,
     Changed: <When time={found.UpdatedAt} />,
-    "Used by": users(found) || "No service",
+    "Used by": users(found) || "No service, route or backup",
   };
   return (
     <Page

@@ -1,5 +1,7 @@
 // The services, and one of them.
 
+import type { ComponentChildren } from "preact";
+import { Changes } from "../actions/plan";
 import {
   rebalance,
   removeService,
@@ -9,42 +11,42 @@ import {
   scale,
   setImage,
 } from "../actions/service";
-import { toChange, v1, type V1 } from "../api/client";
+import { canWrite, toChange, v1, type V1 } from "../api/client";
 import type { Service, Task } from "../api/docker";
-import { sentence } from "../format";
 import { Automation, isAutomated } from "../parts/automation";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
 import { TaskLogs } from "../parts/logs";
-import { Changes } from "../parts/plan";
 import { Explanation, Rollout } from "../parts/rollout";
+import { addresses } from "../parts/route-link";
+import { RouteCard } from "../parts/route-table";
 import { Runs } from "../parts/runs";
-import { RouteLink } from "../parts/route-link";
 import { Limits, Variables } from "../parts/service-settings";
 import { ServiceTerminal } from "../parts/service-terminal";
 import { ServiceSettings } from "../parts/settings";
-import { imageOf, ports, ServiceTable, TaskCard } from "../parts/tables";
+import { ServiceTable, TaskCard } from "../parts/tables";
 import { TrafficCard } from "../parts/traffic";
 import { Usage } from "../parts/usage";
 import { Version } from "../parts/version";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { type Loading, useLoad } from "../state/load";
 import {
+  imageOf,
   isJob,
+  replicasOf,
   scheduleOf,
+  serviceNamed,
   stackOf,
-  type State,
   state,
   tasksOf,
   taskState,
 } from "../state/objects";
-import { isOfRelease, useProgress } from "../state/progress";
-import { href } from "../state/route";
-import { type Route, routeUrl, servingState, useRoutes, useTraffic } from "../state/routes";
-import { canWrite, Do } from "../ui/action";
-import { Card, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
-import { Prose } from "../ui/text";
-import { RouteCard } from "./routes";
+import { isOfRelease, useProgress, withCanary } from "../state/progress";
+import { releaseMarks } from "../state/releases";
+import { type Route, servingState, useRoutes, useTraffic } from "../state/routes";
+import { Do } from "../ui/action";
+import { Card, Loaded, Missing, Note, Page, Tabs, Warnings } from "../ui/layout";
 
 export const Services = () => (
   <Page title="Services">
@@ -57,7 +59,8 @@ export const Services = () => (
 type History = Loading<V1["SpecVersion"][]>;
 
 export function ServicePage({ name }: { name: string }) {
-  const service = [...cluster.use().service.values()].find((it) => it.Spec.Name === name);
+  cluster.use();
+  const service = serviceNamed(name);
   return service ? (
     <Details key={service.ID} service={service} />
   ) : (
@@ -70,8 +73,9 @@ function Details({ service }: { service: Service }) {
   const progress = useProgress(service);
   const loadHistory = () => v1("get", "/services/{name}/history", { name: service.ID });
   const history = useLoad(service.ID, loadHistory, { on: [service.Version.Index] });
-  const routes = useRoutes().data?.filter((it) => it.ServiceID === service.ID) ?? [];
-  const known = servingState(service, useTraffic({ service: name }).data);
+  const [routes, traffic] = [useRoutes(), useTraffic({ service: name }).data];
+  const own = routes.data?.filter((it) => it.ServiceID === service.ID) ?? [];
+  const routeCard = <RouteCard services={[service]} {...{ routes, traffic }} />;
   return (
     <Page
       title={name}
@@ -80,13 +84,8 @@ function Details({ service }: { service: Service }) {
           ? { Stacks: href("stacks"), [stack]: href("stacks", stack) }
           : { Services: href("services") }
       }
-      state={withCanary(known, progress.data?.CanaryHealth)}
-      summary={
-        <Summary
-          service={service}
-          route={routes.find((it) => !it.Spec.Redirect && routeUrl(it.Spec))}
-        />
-      }
+      state={withCanary(servingState(service, traffic), progress.data?.CanaryHealth)}
+      summary={<Summary service={service} routes={own} />}
       actions={
         <>
           {scheduleOf(service) && <Do action={runNow(service)} />}
@@ -99,15 +98,30 @@ function Details({ service }: { service: Service }) {
     >
       <Tabs
         tabs={{
-          overview: <Overview {...{ service, progress, history }} isRouted={routes.length > 0} />,
+          overview: (
+            <Overview {...{ service, progress, history }} routeCard={own.length > 0 && routeCard} />
+          ),
           logs: <TaskLogs of="services" name={service.ID} tasks={tasksOf(service)} />,
           terminal: canWrite(toChange(stack)) && <ServiceTerminal service={service} />,
-          versions: <Versions service={service} history={history} />,
+          versions: (
+            <>
+              {stack && (
+                <p class="muted">
+                  A service counts its versions by itself. Those of the whole stack are under{" "}
+                  <a class="inline" href={href("stacks", stack, "releases")}>
+                    Releases
+                  </a>
+                  .
+                </p>
+              )}
+              <Versions service={service} history={history} />
+            </>
+          ),
           events: <Events about={{ service: name }} />,
           settings: (
             <>
               <Variables service={service} />
-              {!isJob(service) && <RouteCard services={[service]} always />}
+              {!isJob(service) && routeCard}
               <Limits service={service} />
               <Automation service={service} />
               <ServiceSettings service={service} />
@@ -119,36 +133,24 @@ function Details({ service }: { service: Service }) {
   );
 }
 
-/** Only the service's progress tells a canary from a paused update, and how it does. */
-function withCanary(known: State, health?: V1["CanaryHealth"] | null) {
-  if (health === "failing" && known.tone !== "bad") return state("bad", "canary failing");
-  return health && known.tone === "busy" ? state("busy", "trying a canary") : known;
-}
-
-function Summary({ service, route }: { service: Service; route?: Route }) {
-  const { RunningTasks = 0, DesiredTasks = 0 } = service.ServiceStatus ?? {};
-  const replicas = isJob(service) ? "Job" : `${RunningTasks} of ${DesiredTasks} replicas`;
-  return (
-    <>
-      {route && [<RouteLink route={route} />, " · "]}
-      {[replicas, imageOf(service), ...ports(service)].join(" · ")}
-    </>
-  );
-}
+const Summary = ({ service, routes }: { service: Service; routes: Route[] }) => (
+  <span class="row some">
+    {addresses({ services: [service], routes })}
+    {isJob(service) ? "Job" : replicasOf(service)} · {imageOf(service)}
+  </span>
+);
 
 interface OverviewProps {
   service: Service;
   progress: Loading<V1["Progress"]>;
   history: History;
-  isRouted: boolean;
+  /** Only a service with routes has one. */
+  routeCard: ComponentChildren;
 }
 
-function Overview({ service, progress, history, isRouted }: OverviewProps) {
+function Overview({ service, progress, history, routeCard }: OverviewProps) {
   const { Name, Mode, TaskTemplate } = service.Spec;
-  const marks = history.data?.map((it) => ({
-    time: Date.parse(it.CreatedAt) / 1000,
-    label: `v${it.Version}`,
-  }));
+  const marks = releaseMarks(history.data);
   const canaryFails = progress.data?.CanaryHealth === "failing";
   const stateOf = (task: Task) =>
     canaryFails && isOfRelease(service, task) && taskState(task).tone === "ok"
@@ -161,8 +163,8 @@ function Overview({ service, progress, history, isRouted }: OverviewProps) {
       <Moves service={service} />
       <Explanation service={service} />
       {scheduleOf(service) && <Runs service={service} />}
-      {isRouted && <TrafficCard services={[Name]} marks={marks} />}
-      {isRouted && <RouteCard services={[service]} />}
+      {routeCard && <TrafficCard services={[Name]} marks={marks} />}
+      {routeCard}
       <TaskCard
         tasks={tasksOf(service)}
         stateOf={stateOf}
@@ -177,21 +179,15 @@ function Overview({ service, progress, history, isRouted }: OverviewProps) {
 function Moves({ service }: { service: Service }) {
   const { Requested, Moving, Failure } = service.Shoal?.Rebalance ?? {};
   if (Requested || Moving) return <Note tone="busy">Tasks are being moved to other nodes.</Note>;
-  return (
-    !!Failure && (
-      <Note tone="warn">
-        <Prose text={sentence(Failure)} />
-      </Note>
-    )
-  );
+  return <Warnings texts={[Failure]} />;
 }
 
-const ROLLOUT_TONES = {
-  completed: "idle",
-  unfinished: "busy",
-  paused: "warn",
-  failed: "bad",
-} as const;
+const ROLLOUTS = {
+  completed: state("ok", "deployed"),
+  unfinished: state("busy", "unfinished"),
+  paused: state("warn", "paused"),
+  failed: state("bad", "failed"),
+};
 
 function Versions({ service, history }: { service: Service; history: History }) {
   return (
@@ -201,7 +197,7 @@ function Versions({ service, history }: { service: Service; history: History }) 
           <Version
             key={it.Version}
             of={it}
-            state={state(ROLLOUT_TONES[it.Rollout], it.Rollout)}
+            state={ROLLOUTS[it.Rollout]}
             back={age > 0 && <Do action={rollBack(service, it.Version)} />}
           >
             {it.Changes ? (

@@ -2,16 +2,14 @@
 
 import { useState } from "preact/hooks";
 import { deploy, type Draft } from "../actions/stack";
-import { may, toChange, v1, type V1 } from "../api/client";
+import { canWrite, may, toChange, type V1 } from "../api/client";
+import { Observable } from "../observable";
+import { go, href } from "../state/address";
 import { useLoad } from "../state/load";
-import { Observable } from "../state/observable";
-import { go, href } from "../state/route";
-import { canWrite, Do } from "../ui/action";
+import { readContent } from "../state/stacks";
+import { Do } from "../ui/action";
 import { Editor } from "../ui/code";
 import { Card, Loaded, Note, Page } from "../ui/layout";
-
-export const readContent = (name: string, version: number) =>
-  v1("get", "/stacks/{name}/content", { name, query: { version } });
 
 const readFile = async (name: string, version: number) => (await readContent(name, version)).File;
 
@@ -26,7 +24,7 @@ function keep(stack: string, draft?: Draft) {
   drafts.set(all);
 }
 
-export function File({ stack, version }: { stack: string; version: V1["StackVersion"] }) {
+export function StackFile({ stack, version }: { stack: string; version: V1["StackVersion"] }) {
   const file = useLoad(version.DeploymentID, () => readFile(stack, version.Version));
   const edited = drafts.use().get(stack);
   const done = () => {
@@ -51,7 +49,8 @@ export function File({ stack, version }: { stack: string; version: V1["StackVers
       {(version.RolledBack || version.State === "failed") && (
         <Note tone="warn">
           The deployment of this version did not complete, so the services may run an earlier one.
-          If you deploy this file, you try its changes again.
+          If you deploy this file, you try its settings again. Nothing is built here, so each
+          service keeps the image that it runs now, unless the file names another.
         </Note>
       )}
       {draft.follows !== version.DeploymentID && (

@@ -4,21 +4,20 @@ import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
 import { rollBackStack } from "../actions/stack";
 import { hasRole, session, v1, type V1 } from "../api/client";
-import { printable, sentence } from "../format";
+import { firstNames, printable, sentence } from "../format";
 import { Version } from "../parts/version";
 import { useLoad } from "../state/load";
 import { releaseState, shortCommit } from "../state/releases";
+import { readContent } from "../state/stacks";
 import { Do } from "../ui/action";
 import { FileDiff } from "../ui/code";
-import { Loaded, Unread } from "../ui/layout";
-import { readContent } from "./stack-file";
+import { Loaded, Note, Unread } from "../ui/layout";
 
 type Content = V1["StackContent"];
 
-const NAMES_MAX = 5;
-
 export function Releases({ stack, status }: { stack: string; status: V1["StackStatus"] }) {
   const versions = status.Versions;
+  const lastGood = versions.findLast((it) => it.State === "completed");
   // Files and build logs may hold passwords, so viewers get neither, nor does a read-only page get the logs.
   const seesFiles = hasRole("deployer", stack);
   const seesBuilds = seesFiles && typeof session.value === "object" && !session.value.ReadOnly;
@@ -29,7 +28,10 @@ export function Releases({ stack, status }: { stack: string; status: V1["StackSt
   });
   const release = (it: V1["StackVersion"], index: number) => {
     const isCurrent = index === versions.length - 1;
-    const [before, after] = [contents.data?.[index - 1], contents.data?.[index]];
+    // What ran before is the last version that was completed, which need not be the one before.
+    const completed = versions.slice(0, index).findLastIndex((it) => it.State === "completed");
+    const base = completed < 0 ? index - 1 : completed;
+    const [before, after] = [contents.data?.[base], contents.data?.[index]];
     return (
       <Version
         key={it.Version}
@@ -45,6 +47,18 @@ export function Releases({ stack, status }: { stack: string; status: V1["StackSt
       >
         <div class="release">
           <Origin of={it} />
+          {it === lastGood && !isCurrent && (
+            <Note tone="idle">
+              This is the last version that was deployed completely.
+              {versions.at(-1)?.RolledBack &&
+                " The services have gone back to it where that was safe."}
+            </Note>
+          )}
+          {before && base < index - 1 && (
+            <p class="muted">
+              Compared with version {versions[base]?.Version}, which ran before it.
+            </p>
+          )}
           {before && after && <Changes {...{ before, after }} open={isCurrent} />}
           {index === 0 && it.Version > 1 && <p class="muted">Older versions are not kept.</p>}
           {seesBuilds && (
@@ -111,8 +125,7 @@ function Changes({ before, after, open }: { before: Content; after: Content; ope
     <>
       {facts.map(([words, names]) => (
         <p>
-          {sentence(words)} {names.slice(0, NAMES_MAX).join(", ")}
-          {names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}.
+          {sentence(words)} {firstNames(names)}.
         </p>
       ))}
       {before.File !== after.File && (

@@ -2,50 +2,40 @@
 // managers keep.
 
 import type { ComponentChildren } from "preact";
-import { ANY_DEPLOYER, ApiError, hasRole, ifAllowed, lockOf, toChange } from "../api/client";
-import { v1, type V1 } from "../api/client";
-import { counted, printable, sentence, sortedBy } from "../format";
+import {
+  ANY_DEPLOYER,
+  canWrite,
+  hasRole,
+  ifAllowed,
+  lockOf,
+  toChange,
+  type V1,
+} from "../api/client";
+import { counted, naturally, printable, sentence, sortedBy } from "../format";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
 import { Link } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
-import { RouteLink } from "../parts/route-link";
+import { addresses } from "../parts/route-link";
+import { RouteCard } from "../parts/route-table";
 import { StackDeployment } from "../parts/stack-deployment";
 import { StackPicture } from "../parts/stack-picture";
 import { TrafficCard } from "../parts/traffic";
 import { Usage } from "../parts/usage";
-import { type Application, applications, applicationState } from "../state/applications";
+import { href } from "../state/address";
+import { type Application, useApplications } from "../state/applications";
 import { cluster } from "../state/cluster";
 import { type Loading, useLoad } from "../state/load";
-import { stackOf, tasksOf, urgency } from "../state/objects";
+import { servicesOf, type State, tasksOf, urgency } from "../state/objects";
 import { revisionOf } from "../state/progress";
-import { releaseState, shortCommit } from "../state/releases";
-import { href } from "../state/route";
-import { useRoutes, useTraffic } from "../state/routes";
-import { useStacks } from "../state/stacks";
-import { status as clusterStatus } from "../state/status";
-import { canWrite } from "../ui/action";
+import { releaseMarks, releaseState, shortCommit } from "../state/releases";
+import type { Route } from "../state/routes";
+import { readStack, useStacks } from "../state/stacks";
 import { Card, Empty, Loaded, Missing, Note, Page, Skeleton, Tabs, Unread } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Prose, When } from "../ui/text";
-import { RouteCard } from "./routes";
-import { File } from "./stack-file";
+import { StackFile } from "./stack-file";
 import { Releases } from "./stack-releases";
-
-const ADDRESSES_MAX = 2;
-
-/** The stacks among the cluster's applications. `stacks` has the newest versions that are known. */
-function useStackApplications(stacks: V1["StackSummary"][]) {
-  const { service, volume } = cluster.use();
-  const all = applications({
-    services: service.values(),
-    volumes: volume.values(),
-    routes: useRoutes().data ?? [],
-    stacks,
-    conditions: clusterStatus.use()?.Conditions ?? [],
-  });
-  return all.filter((it) => it.kind === "stack");
-}
 
 const Expiry = ({ of }: { of: V1["StackSummary"] }) => (
   <span class="muted">
@@ -91,18 +81,6 @@ const nameCell = ({ name, summary }: Application) => (
   </>
 );
 
-const addressCell = ({ routes }: Application) =>
-  routes.length > 0 && (
-    <span class="row">
-      {routes.slice(0, ADDRESSES_MAX).map((route) => (
-        <RouteLink route={route} />
-      ))}
-      {routes.length > ADDRESSES_MAX && (
-        <span class="muted">and {routes.length - ADDRESSES_MAX} more</span>
-      )}
-    </span>
-  );
-
 function releaseCell({ name, summary }: Application) {
   if (!summary) return null;
   const { Current, Canary } = summary;
@@ -125,9 +103,7 @@ function releaseCell({ name, summary }: Application) {
 }
 
 export function Stacks() {
-  const loaded = useStacks();
-  const traffic = useTraffic().data;
-  const stacks = useStackApplications(loaded.data ?? []);
+  const { all, error } = useApplications(useStacks());
   const create = canWrite(ANY_DEPLOYER) && (
     <a class="button primary" href={href("new-stack")}>
       New stack
@@ -135,85 +111,82 @@ export function Stacks() {
   );
   return (
     <Page title="Stacks" actions={create}>
-      <Unread error={loaded.error} />
+      <Unread error={error} />
       <Card>
-        <Table
-          rows={sortedBy(stacks, (it) => it.name)}
-          keyOf={(it) => it.name}
-          filter="Filter stacks"
-          empty={{
-            icon: "stacks",
-            title: "No stacks yet",
-            text: "A stack is the services of one Compose file. It has versions, and can be rolled back.",
-            command: ifAllowed(ANY_DEPLOYER, "shoal deploy"),
-          }}
-          columns={[
-            { title: "Name", value: (it) => it.name, cell: nameCell },
-            {
-              title: "State",
-              value: (it) => urgency(applicationState(it, traffic)),
-              cell: (it) => <Badge {...applicationState(it, traffic)} />,
-            },
-            {
-              title: "Addresses",
-              value: (it) => it.routes.map((route) => route.Name).join(" "),
-              cell: addressCell,
-            },
-            { title: "Services", class: "number", value: (it) => it.services.length },
-            {
-              title: "Last release",
-              value: (it) => Date.parse(it.summary?.Current.CreatedAt ?? "") || 0,
-              cell: releaseCell,
-            },
-          ]}
-        />
+        {all ? <StackTable rows={all.filter((it) => it.app.kind === "stack")} /> : <Skeleton />}
       </Card>
     </Page>
   );
 }
 
-/** A stack that Docker's client has deployed has services, but no versions. */
-const readStatus = (name: string) =>
-  v1("get", "/stacks/{name}", { name }).catch((error) => {
-    if (error instanceof ApiError && error.status === 404) return null;
-    throw error;
-  });
+const StackTable = ({ rows }: { rows: { app: Application; state: State }[] }) => (
+  <Table
+    rows={sortedBy(rows, (it) => it.app.name)}
+    keyOf={(it) => it.app.name}
+    filter="Filter stacks"
+    empty={{
+      icon: "stacks",
+      title: "No stacks yet",
+      text: "A stack is the services of one Compose file. It has versions, and can be rolled back.",
+      command: ifAllowed(ANY_DEPLOYER, "shoal deploy"),
+    }}
+    columns={[
+      { title: "Name", value: (it) => it.app.name, cell: (it) => nameCell(it.app) },
+      { title: "State", value: (it) => urgency(it.state), cell: (it) => <Badge {...it.state} /> },
+      {
+        title: "Addresses",
+        value: (it) => it.app.routes.map((route) => route.Name).join(" "),
+        cell: (it) => addresses(it.app),
+      },
+      { title: "Services", class: "number", value: (it) => it.app.services.length },
+      {
+        title: "Last release",
+        value: (it) => Date.parse(it.app.summary?.Current.CreatedAt ?? "") || 0,
+        cell: (it) => releaseCell(it.app),
+      },
+    ]}
+  />
+);
+
+/** The newest version is the one that runs only if its deployment has completed. */
+const fate = (version: V1["StackVersion"], canary?: V1["StackCanary"] | null) =>
+  version.State === "completed" ? "" : `: ${releaseState(version, canary).label.toLowerCase()}`;
 
 export function StackPage({ name }: { name: string }) {
-  const own = [...cluster.use().service.values()].filter((it) => stackOf(it) === name);
+  cluster.use();
+  const own = servicesOf(name);
   const revision = own.reduce((sum, it) => sum + revisionOf(it), 0);
-  const status = useLoad(name, () => readStatus(name), { on: [revision], everyMs: 2000 });
+  const status = useLoad(name, () => readStack(name), { on: [revision], everyMs: 2000 });
   const current = status.data?.Versions.at(-1);
   const summaries = current ? [{ ...status.data, Name: name, Current: current }] : [];
-  const app = useStackApplications(summaries).find((it) => it.name === name);
-  const traffic = useTraffic().data;
+  const { all, routes, traffic } = useApplications({ data: summaries });
+  const { app, state } = all?.find((it) => it.app.kind === "stack" && it.app.name === name) ?? {};
   if (!own.length && status.data === null) return <Missing kind="stack" name={name} />;
   const withStatus = (show: (status: V1["StackStatus"]) => ComponentChildren) => (
     <Loaded from={status}>{(it) => (it ? show(it) : <Unversioned />)}</Loaded>
   );
   const summary = (
-    <span class="row">
-      {app && addressCell(app)}
+    <span class="row some">
+      {app && addresses(app)}
       {counted(own.length, "service")}
-      {current && ` · version ${current.Version}`}
+      {current && ` · version ${current.Version}${fate(current, status.data?.Canary)}`}
     </span>
   );
   return (
-    <Page
-      title={name}
-      parents={{ Stacks: href("stacks") }}
-      state={app && applicationState(app, traffic)}
-      summary={summary}
-    >
+    <Page title={name} parents={{ Stacks: href("stacks") }} state={state} summary={summary}>
       <LockNote stack={name} />
       <Tabs
         tabs={{
-          overview: <Overview {...{ name, app, status, traffic }} />,
+          overview: all ? (
+            <Overview {...{ name, app, status, traffic }} allRoutes={routes} />
+          ) : (
+            <Skeleton />
+          ),
           releases: withStatus((it) => <Releases stack={name} status={it} />),
           // A file holds the environments, which viewers do not see.
           file:
             hasRole("deployer", name) &&
-            withStatus((it) => <File stack={name} version={it.Versions.at(-1)!} />),
+            withStatus((it) => <StackFile stack={name} version={it.Versions.at(-1)!} />),
           logs: <TaskLogs of="stacks" name={name} tasks={own.flatMap(tasksOf)} />,
           events: <Events about={{ stack: name }} />,
         }}
@@ -225,18 +198,17 @@ export function StackPage({ name }: { name: string }) {
 interface OverviewProps {
   name: string;
   app?: Application;
+  allRoutes: Loading<Route[]>;
   traffic?: V1["RouteTraffic"];
   status: Loading<V1["StackStatus"] | null>;
 }
 
-function Overview({ name, app, traffic, status: { data, error } }: OverviewProps) {
+function Overview({ name, app, allRoutes, traffic, status: { data, error } }: OverviewProps) {
   const { services = [], routes = [] } = app ?? {};
   // Without the status the picture lacks only its lines, so a failure does not hide it.
   if (data === undefined && !error) return <Skeleton />;
-  const marks = data?.Versions.map((it) => ({
-    time: Date.parse(it.CreatedAt) / 1000,
-    label: `Version ${it.Version}`,
-  }));
+  const names = services.map((it) => it.Spec.Name).sort(naturally);
+  const marks = releaseMarks(data?.Versions);
   return (
     <>
       <Unread error={error} />
@@ -248,11 +220,11 @@ function Overview({ name, app, traffic, status: { data, error } }: OverviewProps
         {...{ services, routes, traffic }}
         members={data?.Services ?? []}
       />
-      {routes.length > 0 && (
-        <TrafficCard services={services.map((it) => it.Spec.Name)} marks={marks} />
+      {routes.length > 0 && <TrafficCard services={names} marks={marks} />}
+      {(routes.length > 0 || (services.length > 0 && canWrite(toChange(name)))) && (
+        <RouteCard {...{ services, traffic }} routes={allRoutes} />
       )}
-      <RouteCard services={services} always={services.length > 0 && canWrite(toChange(name))} />
-      <Usage of={{ stack: name }} marks={marks} />
+      <Usage of={{ stack: name }} marks={marks} palette={names} />
     </>
   );
 }

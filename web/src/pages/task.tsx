@@ -1,22 +1,21 @@
 // One task.
 
 import { useRef } from "preact/hooks";
-import { toChange } from "../api/client";
+import { canWrite, toChange } from "../api/client";
 import type { Task } from "../api/docker";
 import { imageName, sentence, shortId } from "../format";
 import { nodeLink, serviceLink } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
 import { Explanation } from "../parts/rollout";
-import { code, TaskSettings } from "../parts/settings";
+import { TaskSettings } from "../parts/settings";
 import { Terminal } from "../parts/terminal";
 import { Usage } from "../parts/usage";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { isRunning, stackOf, taskName, taskState } from "../state/objects";
-import { href } from "../state/route";
-import { canWrite } from "../ui/action";
 import { Card, Empty, Facts, Missing, Note, Page, Skeleton, Tabs } from "../ui/layout";
 import { Table } from "../ui/table";
-import { Prose, When } from "../ui/text";
+import { code, Prose, When } from "../ui/text";
 
 export function TaskPage({ name: id }: { name: string }) {
   const { task: tasks, service: services, loaded } = cluster.use();

@@ -5,15 +5,15 @@ import { pruneVolume } from "../actions/node";
 import { argument, backUp, forgetVolume, giveUp } from "../actions/volume";
 import { failOver, goBack, move, reset } from "../actions/volume-data";
 import { setSharing } from "../actions/volume-policy";
-import { ApiError, v1, type V1 } from "../api/client";
+import { isNotFound, v1, type V1 } from "../api/client";
 import { bytes, latency, sentence } from "../format";
 import { Conditions } from "../parts/conditions";
 import { Link, nodeLink } from "../parts/links";
-import { code } from "../parts/settings";
 import { BackupList, BackupsCard, CopiesCard, ProofsCard } from "../parts/volume-protection";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
-import { href } from "../state/route";
+import { serviceNamed } from "../state/objects";
 import {
   hasLocalData,
   isHolderLost,
@@ -24,9 +24,9 @@ import {
 } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Icon } from "../ui/icon";
-import { Card, Facts, Loaded, Missing, Note, Page, Unread } from "../ui/layout";
+import { Card, Facts, Loaded, Missing, Note, Page, Unread, Warnings } from "../ui/layout";
 import { Table } from "../ui/table";
-import { Prose, When } from "../ui/text";
+import { code, Prose, When } from "../ui/text";
 
 type Volume = V1["Volume"];
 
@@ -61,7 +61,7 @@ function Inspected({ watched }: { watched: Volume }) {
   const load = () => v1("get", "/volumes/{name}", { name: watched.ID });
   const loading = useLoad(watched.ID, load, { on: [watched], everyMs: 5000 });
   const volume = loading.data;
-  if (loading.error instanceof ApiError && loading.error.status === 404) {
+  if (isNotFound(loading.error)) {
     return <Missing kind="volume" name={watched.Name} />;
   }
   return (
@@ -145,11 +145,7 @@ function News({ volume }: { volume: Volume }) {
           {wayOut(volume)}
         </Note>
       )}
-      {Problem && (
-        <Note tone="warn">
-          <Prose text={sentence(Problem)} />
-        </Note>
-      )}
+      <Warnings texts={[Problem]} />
       {ended?.Error && !Operation && (
         <Note tone={volume.AwaitsData ? "bad" : "warn"}>
           The {ended.Kind} did not complete <When time={ended.At} />, and the volume{" "}
@@ -190,8 +186,9 @@ function Operation({ volume, operation }: { volume: Volume; operation: V1["Volum
 
 /** A user is a service, or one of its slots as in `db.1`. */
 function userLink(user: string) {
-  const isService = [...cluster.value.service.values()].some((it) => it.Spec.Name === user);
-  return <Link to="services" name={isService ? user : user.replace(/\.\d+$/, "")} text={user} />;
+  return (
+    <Link to="services" name={serviceNamed(user) ? user : user.replace(/\.\d+$/, "")} text={user} />
+  );
 }
 
 function About({ volume }: { volume: Volume }) {

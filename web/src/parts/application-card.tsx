@@ -3,17 +3,16 @@
 import type { ComponentChildren as Children } from "preact";
 import type { V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { counted, imageName, latency, number, printable, sentence } from "../format";
+import { counted, latency, number, printable, sentence } from "../format";
+import { href } from "../state/address";
 import { type Application, type Proof, weakestBackup } from "../state/applications";
-import { SEVERITY_TONES, type State, type Tone } from "../state/objects";
-import { href } from "../state/route";
+import { imageOf, SEVERITY_TONES, type State, type Tone } from "../state/objects";
+import { shortCommit } from "../state/releases";
 import { sumTraffic } from "../state/routes";
 import { Icon } from "../ui/icon";
 import { Sparkline } from "../ui/sparkline";
 import { Badge, Prose, When } from "../ui/text";
-import { ErrorShare, RouteLink } from "./route-link";
-
-const ADDRESSES_MAX = 3;
+import { addresses, ErrorShare } from "./route-link";
 
 interface Props {
   app: Application;
@@ -34,7 +33,7 @@ export function ApplicationCard({ app, state, traffic }: Props) {
         </h3>
         <Badge {...state} />
       </header>
-      <Addresses app={app} />
+      <p class="addresses">{addresses(app, 3) || <span class="muted">No public address</span>}</p>
       {problem && (
         <p class={`trouble ${SEVERITY_TONES[problem.Severity]}`}>
           <Prose text={sentence(problem.Reason)} />
@@ -63,23 +62,6 @@ const Fact = ({ name, children }: { name: string; children: Children }) => (
     <dd>{children}</dd>
   </div>
 );
-
-function Addresses({ app: { routes, services } }: { app: Application }) {
-  const ports = services.flatMap((it) => it.Endpoint.Ports ?? []).filter((it) => it.PublishedPort);
-  const all = [
-    ...routes.map((route) => <RouteLink route={route} />),
-    ...ports.map((it) => <span>{`Port ${it.PublishedPort}/${it.Protocol}`}</span>),
-  ];
-  return (
-    <p class="addresses">
-      {all.slice(0, ADDRESSES_MAX)}
-      {all.length > ADDRESSES_MAX && (
-        <span class="muted">and {number(all.length - ADDRESSES_MAX)} more</span>
-      )}
-      {!all.length && <span class="muted">No public address</span>}
-    </p>
-  );
-}
 
 function Requests({ app, traffic }: Omit<Props, "state">) {
   const names = new Set(app.services.map((it) => it.Spec.Name));
@@ -130,11 +112,9 @@ function Release(version: V1["StackVersion"]) {
         {printable(Release.Message) || `Version ${Version}`}
       </p>
       <p class="muted details">
-        {Release.Commit && (
-          <code>{printable(Release.Commit).slice(0, 7) + (Release.Dirty ? "-dirty" : "")}</code>
-        )}
+        {Release.Commit && <code>{shortCommit(Release) + (Release.Dirty ? "-dirty" : "")}</code>}
         {Restores && <span>back to version {Restores}</span>}
-        {Author && <span>{printable(Author)}</span>}
+        {Author && <span>deployed by {printable(Author)}</span>}
         <When time={CreatedAt} />
       </p>
     </>
@@ -145,7 +125,7 @@ function Release(version: V1["StackVersion"]) {
 function LastChange({ services }: { services: Service[] }) {
   const changedAt = (it: Service) => it.UpdateStatus?.StartedAt ?? it.CreatedAt;
   const [last] = services.toSorted((a, b) => Date.parse(changedAt(b)) - Date.parse(changedAt(a)));
-  const image = last && printable(imageName(last.Spec.TaskTemplate.ContainerSpec.Image));
+  const image = last && printable(imageOf(last));
   return (
     <>
       <p class="message" title={image}>
@@ -185,7 +165,7 @@ function Backup({ app }: { app: Application }) {
   return (
     <Fact name="Backup">
       <p class={`verdict ${isDoubted ? "warn" : PROOF_TONES[proof]}`}>
-        {sentence(proof)} {proof === "proved" && <When time={volume.LastRehearsal?.At} />}
+        {proof === "proved" ? <Proved by={volume.LastRehearsal} /> : sentence(proof)}
       </p>
       <p class="muted details">
         <span>
@@ -194,10 +174,20 @@ function Backup({ app }: { app: Application }) {
         </span>
         {volume.LastBackup && (
           <span>
-            backed up <When time={volume.LastBackup.At} />
+            last backup <When time={volume.LastBackup.At} />
           </span>
         )}
       </p>
     </Fact>
   );
 }
+
+/** The age of the backup matters, and not that of its test: a restore loses what is newer. */
+const Proved = ({ by }: { by: V1["PassedRehearsal"] | null }) =>
+  by?.BackupAt ? (
+    <>
+      Proved, made <When time={by.BackupAt} />
+    </>
+  ) : (
+    "An old backup is proved"
+  );

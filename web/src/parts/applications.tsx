@@ -1,46 +1,20 @@
-// The applications on the overview. However many there are, this makes three requests.
+// The applications on the overview.
 
 import { useState } from "preact/hooks";
-import { ANY_DEPLOYER, may } from "../api/client";
+import { ANY_DEPLOYER, canWrite, may } from "../api/client";
 import { naturally, number } from "../format";
-import { type Application, applications, applicationState } from "../state/applications";
-import { cluster } from "../state/cluster";
+import { href } from "../state/address";
+import { type Application, useApplications } from "../state/applications";
 import { urgency } from "../state/objects";
-import { href } from "../state/route";
-import { useRoutes, useTraffic } from "../state/routes";
-import { useStacks } from "../state/stacks";
-import { isStale, status } from "../state/status";
-import { canWrite } from "../ui/action";
-import { Card, Empty, Search, Skeleton, Unread } from "../ui/layout";
+import { isStale } from "../state/status";
+import { Card, Empty, Search, ShowMore, Skeleton, Unread } from "../ui/layout";
 import { Command } from "../ui/text";
 import { ApplicationCard } from "./application-card";
 
 const FIRST_CARDS = 12;
 
-/** Every application with its state. `all` is missing until the first answers are there. */
-export function useApplications() {
-  const { service, volume } = cluster.use();
-  const conditions = status.use()?.Conditions ?? [];
-  const [routes, stacks, traffic] = [useRoutes(), useStacks(), useTraffic()];
-  // Without its routes, an application might look well although no visitor reaches it.
-  const hasAnswers = [routes, stacks].every((it) => it.data ?? it.error);
-  const all = applications({
-    services: service.values(),
-    volumes: volume.values(),
-    routes: routes.data ?? [],
-    stacks: stacks.data ?? [],
-    conditions,
-  }).map((app) => ({ app, state: applicationState(app, traffic.data) }));
-  return {
-    all: hasAnswers ? all : undefined,
-    traffic: traffic.data,
-    error: routes.error ?? stacks.error ?? traffic.error,
-    lacksRoutes: !!routes.error,
-  };
-}
-
 export function Applications(props: ReturnType<typeof useApplications>) {
-  const { all, traffic, error, lacksRoutes } = props;
+  const { all, traffic, error } = props;
   const [text, setText] = useState("");
   const [limit, setLimit] = useState(FIRST_CARDS);
   if (!all) return <Skeleton />;
@@ -51,7 +25,7 @@ export function Applications(props: ReturnType<typeof useApplications>) {
     Math.min(urgency(state), 2) * 2 + +!!app.summary?.ExpiresAt;
   cards.sort((a, b) => rank(a) - rank(b) || naturally(a.app.name, b.app.name));
   return (
-    <section class={lacksRoutes ? "flow stale" : "flow"} aria-label="Applications">
+    <section class="flow" aria-label="Applications">
       <header class="section-head">
         <h2>Applications</h2>
         <span class="muted">
@@ -69,11 +43,7 @@ export function Applications(props: ReturnType<typeof useApplications>) {
         ))}
       </div>
       {!cards.length && <Empty icon="search" title="Nothing matches" />}
-      {cards.length > limit && (
-        <button onClick={() => setLimit(2 * limit)}>
-          Show more of the other {number(cards.length - limit)}
-        </button>
-      )}
+      <ShowMore total={cards.length} limit={limit} onMore={setLimit} />
     </section>
   );
 }

@@ -6,7 +6,7 @@ import { number, printable, sentence } from "../format";
 import { useJournal } from "../state/journal";
 import { useSettled } from "../state/load";
 import { state, type Tone } from "../state/objects";
-import { Card, Choice, Loaded, Partial, Search } from "../ui/layout";
+import { Card, Choice, Incomplete, Loaded, Search } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, When } from "../ui/text";
 
@@ -54,7 +54,7 @@ export function AuditRecords({ user }: { user?: string }) {
         {!user && field("user", "User")}
         {field("object", "Object")}
       </div>
-      <Partial nodes={records.silent ?? []} />
+      <Incomplete nodes={records.silent ?? []} />
       <Loaded from={records}>
         {(rows) => (
           <Table

@@ -5,8 +5,7 @@ import type { V1 } from "../api/client";
 import { bytes, sentence } from "../format";
 import { state } from "../state/objects";
 import { type Backups, retentionText, spanText } from "../state/volumes";
-import { Badge, Prose, When } from "../ui/text";
-import { code } from "./settings";
+import { Badge, code, Prose, When } from "../ui/text";
 
 type Policy = V1["BackupPolicy"] | V1["ClusterBackupPolicy"];
 

@@ -1,12 +1,11 @@
 // What is wrong. Each problem has the command that helps, and a button if it has a safe cure.
 
 import { useState } from "preact/hooks";
-import { ANY_DEPLOYER, hasRole, may, toChange, type V1 } from "../api/client";
+import { ANY_DEPLOYER, canWrite, hasRole, may, toChange, type V1 } from "../api/client";
 import { counted, number, sentence } from "../format";
+import { address, href } from "../state/address";
 import { SEVERITY_TONES } from "../state/objects";
-import { href, route } from "../state/route";
-import { isStale, status } from "../state/status";
-import { canWrite } from "../ui/action";
+import { isProblem, isStale, status } from "../state/status";
 import { Icon } from "../ui/icon";
 import { lazy } from "../ui/lazy";
 import { Command, Prose, When } from "../ui/text";
@@ -39,7 +38,7 @@ function details({ Kind, Subject }: Condition): [text: string, address: string] 
     case "engine":
       return ["Open the disk", href("nodes", "self")];
     case "service":
-      return ["crash_loop", "job_failed", "route_failing"].includes(Kind)
+      return ["crash_loop", "job_failed", "route_failing", "update_rolled_back"].includes(Kind)
         ? ["Read the log", href("services", Name, "logs")]
         : ["Open the service", href("services", Name)];
     case "container":
@@ -63,7 +62,7 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
   const [wanted, setWanted] = useState(0);
   const all = status.use()?.Conditions.filter((it) => !about || about(it.Subject)) ?? [];
   if (!all.length) return null;
-  const problems = all.filter((it) => it.Severity !== "notice").length;
+  const problems = all.filter(isProblem).length;
   const limit = Math.max(wanted, FIRST_ROWS_WITH_NOTICES, Math.min(problems, FIRST_ROWS));
   const hidden = all.length - limit;
   return (
@@ -76,7 +75,7 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
       {hidden > 0 && (
         <button class="more" onClick={() => setWanted(5 * Math.max(limit, FIRST_ROWS))}>
           {problems > limit
-            ? `Show more of the other ${number(hidden)}`
+            ? `Show more (${number(hidden)} left)`
             : `Show ${counted(hidden, problems < limit ? "more notice" : "notice")}`}
         </button>
       )}
@@ -86,8 +85,8 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
 
 function Row({ condition }: { condition: Condition }) {
   const { Kind, Severity, Since, Reason, Quote, Meaning } = condition;
-  const [text, address] = details(condition);
-  const isHere = href(...route.use()) === address;
+  const [text, to] = details(condition);
+  const isHere = href(...address.use()) === to;
   return (
     <li class={SEVERITY_TONES[Severity]}>
       <Icon name={SEVERITY_TONES[Severity]} />
@@ -108,7 +107,7 @@ function Row({ condition }: { condition: Condition }) {
       <div class="remedy">
         <div class="row">
           {!isHere && (
-            <a class="details" href={address}>
+            <a class="details" href={to}>
               {text}
             </a>
           )}

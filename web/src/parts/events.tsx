@@ -4,13 +4,13 @@ import { useState } from "preact/hooks";
 import type { V1 } from "../api/client";
 import { clock, day, number, printable } from "../format";
 import type { Range } from "../range";
+import { href } from "../state/address";
 import { cluster, groupBy } from "../state/cluster";
 import { useJournal } from "../state/journal";
-import { stackOf } from "../state/objects";
-import { href } from "../state/route";
+import { serviceNamed, servicesOf } from "../state/objects";
 import { inCluster } from "../state/status";
 import { Icon } from "../ui/icon";
-import { Card, Choice, Empty, Loaded, Partial, Search } from "../ui/layout";
+import { Card, Choice, Empty, Incomplete, Loaded, Search } from "../ui/layout";
 import { RangeChoice } from "../ui/range";
 
 const EVENTS_MAX = 1000;
@@ -32,18 +32,17 @@ type About = { service?: string; stack?: string; node?: string };
 
 /** The names in an event that have a page now, with their addresses. */
 function linksOf({ Type, ID, Attributes, Node, NodeID }: Event) {
-  const { service, task, node, volume } = cluster.value;
-  const services = [...service.values()];
+  const { task, node, volume } = cluster.value;
   const { name = "", "com.docker.swarm.service.name": owner } = Attributes;
   // The id of a condition ends with that of its subject.
   const id = ID.slice(ID.indexOf("/") + 1);
   const links = new Map<string, string>();
   if (Node && NodeID && node.has(NodeID)) links.set(Node, href("nodes", NodeID));
-  if (Type === "stack" && services.some((it) => stackOf(it) === name)) {
+  if (Type === "stack" && servicesOf(name).length) {
     links.set(name, href("stacks", name));
   }
   for (const it of [Type === "service" && name, owner, Attributes.cause]) {
-    if (!it || !services.some(({ Spec }) => Spec.Name === it)) continue;
+    if (!it || !serviceNamed(it)) continue;
     links.set(it, href("services", it));
     if (Type === "task") links.set(name, href("services", it));
   }
@@ -131,7 +130,7 @@ export function Events({ about = {} }: { about?: About }) {
           <Choice label="Which events" options={AMOUNTS} value={amount} onChange={setAmount} />
         </div>
       </div>
-      <Partial nodes={events.silent ?? []} />
+      <Incomplete nodes={events.silent ?? []} />
       <Loaded from={events}>{(all) => <Timeline events={all} search={search} />}</Loaded>
     </Card>
   );

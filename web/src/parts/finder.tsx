@@ -1,9 +1,9 @@
 // Jumps to any page or object by a part of its name.
 
 import { useState } from "preact/hooks";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
-import { nodeName, stackOf } from "../state/objects";
-import { href } from "../state/route";
+import { allServices, nodeName, stackOf } from "../state/objects";
 import { Icon, type IconName } from "../ui/icon";
 import { Modal } from "../ui/modal";
 
@@ -16,7 +16,7 @@ export interface Place {
 }
 
 function objects(): Place[] {
-  const services = [...cluster.value.service.values()];
+  const services = allServices();
   const place = (icon: IconName, name: string, id = name) => ({ icon, name, to: href(icon, id) });
   return [
     ...[...new Set(services.flatMap((it) => stackOf(it) ?? []))].map((it) => place("stacks", it)),
@@ -53,7 +53,7 @@ export function Finder({ pages, onClose }: { pages: Place[]; onClose(): void }) 
           aria-expanded
           aria-controls="places"
           aria-activedescendant={found[index] && `place-${index}`}
-          placeholder="Go to a stack, a service, a node or a page"
+          placeholder="Go to a stack, a service, a volume, a node or a page"
           value={text}
           onInput={(event) => setQuery({ text: event.currentTarget.value, index: 0 })}
           onKeyDown={key}

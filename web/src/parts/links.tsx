@@ -1,9 +1,9 @@
 // Links to the pages of objects.
 
 import type { Service, Task } from "../api/docker";
-import { cluster } from "../state/cluster";
-import { nodeName, taskName } from "../state/objects";
-import { href } from "../state/route";
+import { href } from "../state/address";
+import { allServices, nodeName, taskName } from "../state/objects";
+import { Some } from "../ui/text";
 
 export const Link = ({ to, name, text }: { to: string; name: string; text?: string }) => (
   <a href={href(to, name)}>{text ?? name}</a>
@@ -18,13 +18,6 @@ export const taskLink = (task: Task) => <Link to="tasks" name={task.ID} text={ta
 
 /** Links to the services of which `uses` holds; the first few, if they are many. */
 export function usedBy(uses: (service: Service) => boolean | undefined) {
-  const users = [...cluster.value.service.values()].filter(uses);
-  return (
-    users.length > 0 && (
-      <span class="row">
-        {users.slice(0, 4).map(serviceLink)}
-        {users.length > 4 && <span class="muted">and {users.length - 4} more</span>}
-      </span>
-    )
-  );
+  const users = allServices().filter(uses);
+  return users.length > 0 && <Some items={users.map(serviceLink)} max={4} />;
 }

@@ -2,18 +2,24 @@
 
 import { type Piece, pieces } from "../ansi";
 import { literally } from "../api/logs";
-import { clock, day } from "../format";
+import { clock, day, naturally } from "../format";
 import type { Numbered } from "../state/log";
 
 /** The most places that are marked in one piece of a line. */
 const MARKS_MAX = 20;
 
-/** A replica keeps its colour from visit to visit. The hues stay clear of those that mean state. */
-const hue = (name: string) =>
-  190 + ([...name].reduce((sum, it) => sum + 47 * it.charCodeAt(0), 0) % 150);
+/** Neighbours in the order of names get hues that are far apart, and none that means a state. */
+function huesOf(lines: Numbered[]) {
+  const names = [...new Set(lines.flatMap((it) => it.source ?? []))].sort(naturally);
+  return new Map(names.map((name, index) => [name, 195 + ((62 * index) % 150)]));
+}
 
-/** A row for each line. A date stands above the first line of each day, unless all are of today. */
-export function logRows(lines: Numbered[], search: string) {
+/**
+ * A row for each of the last `limit` lines. A date stands above the first line of each day, unless
+ * all are of today.
+ */
+export function logRows(all: Numbered[], limit: number, search: string) {
+  const [lines, hues] = [all.slice(-limit), huesOf(all)];
   const pattern = search ? new RegExp(`(${literally(search)})`, "i") : undefined;
   const width = Math.max(0, ...lines.map((it) => it.source?.length ?? 0));
   let lastDate = new Date().toDateString();
@@ -21,19 +27,20 @@ export function logRows(lines: Numbered[], search: string) {
     const date = new Date(line.time).toDateString();
     const heading = date !== lastDate && <p key={date}>{day(line.time)}</p>;
     lastDate = date;
-    return heading ? [heading, row(line, width, pattern)] : row(line, width, pattern);
+    const style = { "--hue": hues.get(line.source ?? ""), "--width": `${width}ch` };
+    return heading ? [heading, row(line, style, pattern)] : row(line, style, pattern);
   });
 }
 
 const row = (
   { key, time, source, node, text, kind }: Numbered,
-  width: number,
+  style: Record<string, string | number | undefined>,
   pattern?: RegExp,
 ) => (
   <div key={key} class={kind === "crash" ? "crash bad" : kind}>
     <time title={time}>{clock(time)}</time>
     {source && (
-      <b title={node} style={{ "--hue": hue(source), "--width": `${width}ch` }}>
+      <b title={node} style={style}>
         {source}
       </b>
     )}

@@ -9,8 +9,8 @@ import { isWithin, type Range } from "../range";
 import { cluster } from "../state/cluster";
 import { type Loading, useSettled } from "../state/load";
 import { byTime, KEPT_LINES_MAX, type Numbered, readFile, useLines } from "../state/log";
-import { stackOf, taskName } from "../state/objects";
-import { Card, Empty, Failure, Note, Partial, Search, Skeleton, Unread } from "../ui/layout";
+import { servicesOf, taskName } from "../state/objects";
+import { Card, Empty, Failure, Incomplete, Note, Search, Skeleton, Unread } from "../ui/layout";
 import { RangeChoice } from "../ui/range";
 import { logRows } from "./log-rows";
 
@@ -48,7 +48,7 @@ export function TaskLogs({ of, name, range, ...props }: TaskLogsProps) {
   const { service: all, loaded } = cluster.value;
   // How many lines each container may send depends on how many there are.
   if (!loaded.tasks) return <Skeleton />;
-  const services = of === "stacks" ? [...all.values()].filter((it) => stackOf(it) === name) : [];
+  const services = of === "stacks" ? servicesOf(name) : [];
   const only = services.find((it) => it.Spec.Name === chosen);
   const tasks = props.tasks.filter((task) => !only || task.ServiceID === only.ID);
   const task = of === "tasks" && tasks[0];
@@ -100,7 +100,9 @@ export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: Logs
   const { search, since, until } = filter;
   const { data, error, silent = [], isCut } = useLines(id, source, filter, tail);
   const exits = (props.exits ?? []).filter((it) => data && !search && isWithin(range, it.time));
-  const view = useView([...(data ?? []), ...exits].sort(byTime), [id, search, since, until].join());
+  const probes = useProbeFilter(data ?? [], search);
+  const question = [id, search, since, until, probes.areWanted].join();
+  const view = useView([...probes.kept, ...exits].sort(byTime), question);
   const { lines, limit, isPaused } = view;
   const download = useDownload(name, source, filter);
   return (
@@ -109,6 +111,7 @@ export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: Logs
         <Search label="Search the log" value={typed} onInput={setTyped} />
         {props.children}
         {!props.range && <RangeChoice spans={SPANS} value={chosen} onChange={setChosen} />}
+        {probes.checkbox}
         <div class="row last">
           <span class="muted wide">{counted(lines.length, "line")}</span>
           {download.button}
@@ -121,7 +124,7 @@ export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: Logs
       </div>
       {download.outcome}
       <Unread error={error} />
-      <Partial nodes={silent} />
+      <Incomplete nodes={silent} />
       <div class="log" role="group" aria-label="Log" tabIndex={0} {...view.box}>
         {lines.length > limit ? (
           <button class="more" onClick={view.showEarlier}>
@@ -130,12 +133,27 @@ export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: Logs
         ) : (
           isCut && <p>There may be earlier lines. Choose a shorter range, or download this one.</p>
         )}
-        {logRows(lines.slice(-limit), search)}
+        {logRows(lines, limit, search)}
         {!data && !error && <Skeleton />}
         {data && !lines.length && <Nothing {...filter} />}
       </div>
     </Card>
   );
+}
+
+/** Shoal's own probes can fill an access log. They are recognised by their user agent. */
+function useProbeFilter(lines: Numbered[], search: string) {
+  const [areWanted, setWanted] = useState(false);
+  const others = lines.filter((it) => !it.text.includes("shoal-probe"));
+  // A search shows all that it finds, and a log that has only probes must not look empty.
+  const applies = !search && others.length > 0 && others.length < lines.length;
+  const checkbox = applies && (
+    <label class="row">
+      <input type="checkbox" checked={areWanted} onChange={() => setWanted(!areWanted)} />
+      Show health checks
+    </label>
+  );
+  return { kept: applies && !areWanted ? others : lines, areWanted, checkbox };
 }
 
 function Nothing({ search, since, until }: LogFilter) {

@@ -4,11 +4,18 @@ import { useState } from "preact/hooks";
 import { seesMachines, type V1 } from "../api/client";
 import type { Task } from "../api/docker";
 import { counted, number, sortedBy } from "../format";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { canDie, costs, useNodeLosses } from "../state/node-losses";
-import { hasEnded, nodeName, nodeRole, nodeState } from "../state/objects";
-import { taskName, taskState, urgency } from "../state/objects";
-import { href } from "../state/route";
+import {
+  hasEnded,
+  nodeName,
+  nodeRole,
+  nodeState,
+  taskName,
+  taskState,
+  urgency,
+} from "../state/objects";
 import { Icon } from "../ui/icon";
 import { Badge, Prose } from "../ui/text";
 import { nodeLink } from "./links";

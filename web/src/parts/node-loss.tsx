@@ -1,19 +1,19 @@
 // What the death of a node would cost: for one node in full, and for all nodes side by side.
 
+import { Plan } from "../actions/plan";
 import { v1 } from "../api/client";
 import type { Node } from "../api/docker";
 import { counted, number, sortedBy } from "../format";
+import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
 import { canDie, type Cost, costs, HARMLESS, useNodeLosses } from "../state/node-losses";
 import { nodeName, urgency } from "../state/objects";
-import { href } from "../state/route";
 import { Icon } from "../ui/icon";
 import { Card, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Prose, When } from "../ui/text";
 import { nodeLink } from "./links";
-import { Plan } from "./plan";
 
 /** The most consequences that a row of the list shows, and that a node's own page shows. */
 const IN_A_ROW_MAX = 4;

@@ -6,11 +6,17 @@ import { prune } from "../actions/node";
 import { renew } from "../actions/object";
 import { runNow, steer } from "../actions/service";
 import { abortStack } from "../actions/stack";
-import { acknowledge, backUp, backUpCluster, checkCluster } from "../actions/volume";
-import { checkRepository, rehearse } from "../actions/volume";
+import {
+  acknowledge,
+  backUp,
+  backUpCluster,
+  checkCluster,
+  checkRepository,
+  rehearse,
+} from "../actions/volume";
 import type { V1 } from "../api/client";
 import { cluster } from "../state/cluster";
-import { inCluster } from "../state/status";
+import { inCluster, isProblem } from "../state/status";
 import { type Action, Do } from "../ui/action";
 
 /** Nothing is returned for a cure that a newer daemon has added, or while its object is unknown. */
@@ -53,7 +59,7 @@ export function Remedies({ condition }: { condition: V1["Condition"] }) {
   return (
     <>
       {cureButton(condition)}
-      {inCluster() && condition.Severity !== "notice" && <Do action={silence(condition)} />}
+      {inCluster() && isProblem(condition) && <Do action={silence(condition)} />}
     </>
   );
 }

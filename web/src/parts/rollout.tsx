@@ -3,44 +3,27 @@
 import { steer } from "../actions/service";
 import { v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { imageName, number, sentence } from "../format";
+import { sentence } from "../format";
 import { groupBy } from "../state/cluster";
 import { type Loading, useLoad } from "../state/load";
 import { hasEnded, tasksOf } from "../state/objects";
 import { isFailing, isOfRelease, isUnfinished, revisionOf } from "../state/progress";
 import { Do } from "../ui/action";
-import { Card, Loaded, Note, Unread } from "../ui/layout";
-import { Table } from "../ui/table";
+import { Card, Loaded, Unread, Warnings } from "../ui/layout";
 import { Prose, When } from "../ui/text";
+import { CanaryAdvice, CanaryTable } from "./canary";
 import { Tasks } from "./map";
-import { ErrorShare } from "./route-link";
 
 type Progress = V1["Progress"];
 
-const VERDICTS = {
-  well: [
-    "ok",
-    "The canary has answered enough requests, and does no worse than the stable version.",
-  ],
-  unproven: [
-    "busy",
-    "It is too early to tell whether the canary works. It has to be ready, and to answer more requests.",
-  ],
-  failing: ["bad", "The canary is failing. Abort it, so that all visitors get the stable version."],
-} as const;
-
 export function Rollout({ service, progress }: { service: Service; progress: Loading<Progress> }) {
-  const { Versions = [], Warnings = [] } = progress.data ?? {};
+  const isCanary = !!progress.data?.Versions.length;
   return (
     <>
-      {Warnings.map((text) => (
-        <Note tone="warn">
-          <Prose text={sentence(text)} />
-        </Note>
-      ))}
+      <Warnings texts={progress.data?.Warnings} />
       {isUnfinished(service) && (
         <Card
-          title={Versions.length ? "Canary" : "Rollout"}
+          title={isCanary ? "Canary" : "Rollout"}
           aside={progress.data && <Steering service={service} progress={progress.data} />}
         >
           <Loaded from={progress}>{(it) => <Unfinished service={service} progress={it} />}</Loaded>
@@ -74,7 +57,6 @@ function Steering({ service, progress }: { service: Service; progress: Progress 
 function Unfinished({ service, progress }: { service: Service; progress: Progress }) {
   const { StartedAt, Message } = service.UpdateStatus!;
   const { Summary, Reason, Versions, CanaryHealth } = progress;
-  const [tone, verdict] = CanaryHealth ? VERDICTS[CanaryHealth] : [];
   const live = tasksOf(service).filter((it) => !hasEnded(it));
   const generation = (title: string, isNew: boolean) => (
     <div class={isNew && isFailing(service, progress) ? "generation bad" : "generation"}>
@@ -88,7 +70,7 @@ function Unfinished({ service, progress }: { service: Service; progress: Progres
   return (
     <>
       <div class="body flow">
-        {tone && <Note tone={tone}>{verdict}</Note>}
+        {CanaryHealth && <CanaryAdvice health={CanaryHealth} />}
         <p>
           <Prose text={sentence(Reason || Message)} />{" "}
           <span class="muted">
@@ -98,29 +80,10 @@ function Unfinished({ service, progress }: { service: Service; progress: Progres
         {generation("New", true)}
         {generation("Earlier", false)}
       </div>
-      <Comparison versions={Versions} />
+      <CanaryTable rows={Versions} />
     </>
   );
 }
-
-const Comparison = ({ versions }: { versions: V1["VersionProgress"][] }) => (
-  <Table
-    rows={versions}
-    keyOf={(it) => it.Version}
-    columns={[
-      { title: "Version", cell: (it) => `${it.Version} (${it.Canary ? "canary" : "stable"})` },
-      { title: "Image", class: "wide", cell: (it) => imageName(it.Image) },
-      { title: "Share", class: "number", cell: (it) => `${it.Percent}%` },
-      { title: "Requests", class: "number", cell: (it) => number(it.Requests) },
-      {
-        title: "Errors",
-        class: "number",
-        cell: (it) =>
-          it.Requests > 0 && <ErrorShare of={{ requests: it.Requests, errors: it.Errors }} />,
-      },
-    ]}
-  />
-);
 
 const REASONS_MAX = 5;
 const NODES_MAX = 50;

@@ -1,8 +1,15 @@
 // A route's name as a link to the site, and its share of errors.
 
+import type { Service } from "../api/docker";
 import { percent, printable } from "../format";
-import { type Counts, errorShare, NOTABLE_ERROR_SHARE } from "../state/routes";
-import { type Route, routeUrl } from "../state/routes";
+import {
+  type Counts,
+  errorShare,
+  NOTABLE_ERROR_SHARE,
+  type Route,
+  routeUrl,
+} from "../state/routes";
+import { Some } from "../ui/text";
 
 /** Opens the site in a new tab. A name with a wildcard stands for many sites, and is only text. */
 export function RouteLink({ route }: { route: Route }) {
@@ -26,3 +33,15 @@ export const ErrorShare = ({ of }: { of: Counts }) => (
     {percent(errorShare(of))}
   </span>
 );
+
+/** The first `max` routes and published ports of some services, or nothing if they have none. */
+export function addresses(of: { routes: Route[]; services: Service[] }, max = 2) {
+  const published = of.services.flatMap((it) => it.Endpoint.Ports ?? []);
+  const items = [
+    ...of.routes.map((route) => <RouteLink route={route} />),
+    ...published.map(
+      (it) => it.PublishedPort && <span>{`Port ${it.PublishedPort}/${it.Protocol}`}</span>,
+    ),
+  ].filter(Boolean);
+  return items.length > 0 && <Some items={items} max={max} />;
+}

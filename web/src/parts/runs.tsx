@@ -2,10 +2,10 @@
 
 import { v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { clock, day, duration } from "../format";
+import { duration, moment } from "../format";
+import { href } from "../state/address";
 import { useLoad } from "../state/load";
 import { scheduleOf, state } from "../state/objects";
-import { href } from "../state/route";
 import { Card, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, When } from "../ui/text";
@@ -33,8 +33,6 @@ export function took({ StartedAt, EndedAt }: Run) {
   const ms = Date.parse(EndedAt) - Date.parse(StartedAt);
   return ms < 1000 ? "under 1 s" : duration(ms);
 }
-
-export const moment = (time: string) => `${day(time)}, ${clock(time)}`;
 
 export function useRuns(service: Service) {
   const load = () => v1("get", "/services/{name}/runs", { name: service.ID });

@@ -1,14 +1,20 @@
 // The settings of a service that can be edited.
 
 import { editLimits } from "../actions/limits";
-import { addVariables, changeVariable, nameOf } from "../actions/variables";
-import { removeVariable, valueOf } from "../actions/variables";
+import {
+  addVariables,
+  changeVariable,
+  nameOf,
+  removeVariable,
+  valueOf,
+} from "../actions/variables";
 import type { Service } from "../api/docker";
 import { sortedBy } from "../format";
 import { Do } from "../ui/action";
 import { Card, Facts } from "../ui/layout";
 import { Table } from "../ui/table";
-import { code, resources } from "./settings";
+import { code } from "../ui/text";
+import { resources } from "./settings";
 
 export function Variables({ service }: { service: Service }) {
   // Variables often hold passwords, and this page is shown to others. Each value takes a click.

@@ -1,12 +1,11 @@
 // The settings of services, tasks and containers.
 
 import type { Labels, Resources, Service, TaskSpec } from "../api/docker";
-import { bytes, printable, sentence, shellWords } from "../format";
+import { bytes, sentence, shellWords } from "../format";
 import { cluster } from "../state/cluster";
+import { ports } from "../state/objects";
 import { Card, Facts } from "../ui/layout";
-import { ports } from "./tables";
-
-export const code = (text: string | undefined) => text && <code>{printable(text)}</code>;
+import { code } from "../ui/text";
 
 export const labelLines = (labels: Labels) =>
   Object.entries(labels).map(([key, value]) => code(`${key}=${value}`));

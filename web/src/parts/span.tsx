@@ -1,6 +1,6 @@
 // The span of time that charts show. All charts share it, so that they can be compared.
 
-import { Observable } from "../state/observable";
+import { Observable } from "../observable";
 import { Choice } from "../ui/layout";
 
 const SPANS = { "15 min": 900, "1 h": 3600, "6 h": 21_600, "24 h": 86_400 };

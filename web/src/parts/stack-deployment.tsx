@@ -2,15 +2,15 @@
 
 import { abortStack, promoteStack, rollBackStack } from "../actions/stack";
 import type { V1 } from "../api/client";
-import { counted, number, sentence } from "../format";
+import { counted, sentence } from "../format";
 import { state } from "../state/objects";
-import { releaseState } from "../state/releases";
+import { canariesOf, canaryHealth, isDeploying, releaseState } from "../state/releases";
 import { Do } from "../ui/action";
 import { Card, Note } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Meter, Prose, When } from "../ui/text";
+import { CanaryAdvice, CanaryTable } from "./canary";
 import { Link } from "./links";
-import { ErrorShare } from "./route-link";
 
 type Member = V1["ServiceStatus"];
 
@@ -47,7 +47,7 @@ export function StackDeployment({ stack, status }: Props) {
   if (!current || current.State === "completed") return null;
   const { Canary } = status;
   if (Canary && !current.RolledBack) return <CanaryCard {...{ stack, status }} canary={Canary} />;
-  const isRunning = current.State === "preparing" || current.State === "releasing";
+  const isRunning = isDeploying(current);
   const good = status.Versions.findLast((it) => it.State === "completed");
   const done = status.Services.filter((it) => it.Stage === "converged").length;
   const action = isRunning ? abortStack(stack) : good && rollBackStack(stack, good.Version);
@@ -114,59 +114,28 @@ function Members({ members }: { members: Member[] }) {
   );
 }
 
-const VERDICTS = {
-  failing: ["bad", "The canary is failing. Abort it, so that all visitors get the stable version."],
-  well: ["ok", "The canary does as well as the stable version. You can promote it."],
-  unproven: ["busy", "The canary has not answered enough requests yet to tell how it does."],
-  starting: ["busy", "The canary is starting."],
-} as const;
-
-/** A stack's canary is as good as the worst of its services, each of which the leader has judged. */
-function verdictOf(tried: Member[], isReady: boolean): keyof typeof VERDICTS {
-  const healths = tried.map((it) =>
-    it.Stage === "failed" ? "failing" : it.Progress?.CanaryHealth,
-  );
-  if (healths.includes("failing")) return "failing";
-  if (!isReady || !healths.length) return "starting";
-  return healths.every((it) => it === "well") ? "well" : "unproven";
-}
-
 function CanaryCard({ stack, status, canary }: Props & { canary: V1["StackCanary"] }) {
-  const tried = status.Services.filter((it) => it.Progress?.Versions.length);
-  const verdict = verdictOf(tried, canary.Ready);
-  const [tone, advice] = VERDICTS[verdict];
+  const [tried, health] = [canariesOf(status), canaryHealth(status)];
+  const promote = { ...promoteStack(stack), danger: health === "failing" };
   const aside = (
     <>
-      {canary.Ready && (
-        <Do action={promoteStack(stack, verdict === "failing")} primary={verdict === "well"} />
-      )}
-      <Do action={abortStack(stack)} primary={verdict === "failing"} />
+      {canary.Ready && <Do action={promote} primary={health === "well"} />}
+      <Do action={abortStack(stack)} primary={health === "failing"} />
     </>
   );
-  const rows = tried.flatMap((member) =>
-    member.Progress!.Versions.map((it) => ({ member, ...it })),
+  const rows = tried.flatMap(({ Name, Progress }) =>
+    Progress!.Versions.map((it) => ({ service: Name, ...it })),
   );
   return (
     <Card title="Canary" aside={aside}>
-      <Note tone={tone}>
-        Version {status.Versions.at(-1)?.Version} is tried on {canary.Percent} % of the requests.{" "}
-        {advice}
-      </Note>
-      <Table
-        rows={rows}
-        keyOf={(it) => `${it.member.Name} ${it.Version}`}
-        columns={[
-          { title: "Service", cell: (it) => memberLink(it.member) },
-          { title: "Version", cell: (it) => (it.Canary ? "Canary" : "Stable") },
-          { title: "Ready", class: "number", cell: (it) => `${it.ReadyTasks}/${it.DesiredTasks}` },
-          { title: "Requests", class: "number", cell: (it) => number(it.Requests) },
-          {
-            title: "Errors",
-            class: "number",
-            cell: (it) => <ErrorShare of={{ requests: it.Requests, errors: it.Errors }} />,
-          },
-        ]}
-      />
+      <div class="body flow">
+        <CanaryAdvice health={health} />
+        <p>
+          Version {status.Versions.at(-1)?.Version} of the stack is tried on {canary.Percent}% of
+          the requests.
+        </p>
+      </div>
+      <CanaryTable rows={rows} />
       {!canary.Ready && <Members members={status.Services.filter((it) => !tried.includes(it))} />}
     </Card>
   );

@@ -6,19 +6,30 @@ import { useState } from "preact/hooks";
 import type { V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { bytes, counted, number, sortedBy } from "../format";
+import { volumeFinder } from "../state/applications";
 import { cluster, groupBy } from "../state/cluster";
-import { isJob, nodeName, scheduleOf, type State, urgency } from "../state/objects";
+import {
+  imageOf,
+  isJob,
+  nodeName,
+  replicasOf,
+  scheduleOf,
+  type State,
+  urgency,
+} from "../state/objects";
+import { withCanary } from "../state/progress";
 import { type Route, routeState, servingState } from "../state/routes";
 import { arrange, type Line, linesBetween } from "../state/stack-graph";
 import { volumeState } from "../state/volumes";
 import { Icon, type IconName } from "../ui/icon";
-import { Card } from "../ui/layout";
+import { Card, ShowMore } from "../ui/layout";
 import { Badge } from "../ui/text";
 import { Link, serviceLink } from "./links";
 import { RouteLink } from "./route-link";
-import { imageOf } from "./tables";
 
 const FIRST_SERVICES = 40;
+/** If more services than this are connected to nothing, they stand side by side below the rows. */
+const LOOSE_ROWS_MAX = 3;
 /** The routes, volumes or dependencies that one row shows at first. */
 const FIRST_NEIGHBOURS = 4;
 
@@ -42,18 +53,16 @@ interface Props {
 
 const nameOf = (service: Service) => service.Spec.Name;
 
-/** A volume whose name has a placeholder is found by the slot that it is bound to. */
-const isMountedBy = (service: Service) => (volume: Volume) =>
-  volume.BoundSlots.some((it) => it.ServiceID === service.ID) ||
-  !!service.Spec.TaskTemplate.ContainerSpec.Mounts?.some((it) => it.Source === volume.Name);
-
 export function StackPicture({ stack, services, members, traffic, ...props }: Props) {
   const [limit, setLimit] = useState(FIRST_SERVICES);
   const [pointed, setPointed] = useState<number>();
   const routes = groupBy(props.routes, (it) => it.ServiceID);
   const volumes = sortedBy(cluster.use().volume.values(), (it) => it.Name);
+  const volumesOf = volumeFinder(volumes);
   const byName = new Map(services.map((it) => [nameOf(it), it]));
   const declared = new Map(members.map((it) => [it.Name, it.DependsOn ?? []]));
+  const healths = new Map(members.map((it) => [it.Name, it.Progress?.CanaryHealth]));
+  const stateOf = (it: Service) => withCanary(servingState(it, traffic), healths.get(nameOf(it)));
   const isPublic = (it: Service) => routes.has(it.ID) || !!it.Endpoint.Ports?.length;
   const dependencies = new Map(
     sortedBy(services, (it) => `${isPublic(it) ? 0 : 1} ${nameOf(it)}`)
@@ -65,14 +74,15 @@ export function StackPicture({ stack, services, members, traffic, ...props }: Pr
     isPublic(it) ||
     needed.has(nameOf(it)) ||
     !!dependencies.get(nameOf(it))?.length ||
-    volumes.some(isMountedBy(it));
+    volumesOf(it).length > 0;
   const shown = arrange(dependencies)
     .slice(0, limit)
     .map((name) => byName.get(name)!);
-  const [rows, loose] = [shown.filter(isConnected), shown.filter((it) => !isConnected(it))];
-  const unused = volumes.filter(
-    (volume) => volume.Stack === stack && !services.some((it) => isMountedBy(it)(volume)),
-  );
+  const unconnected = shown.filter((it) => !isConnected(it));
+  const loose = unconnected.length > LOOSE_ROWS_MAX ? unconnected : [];
+  const rows = [...shown.filter(isConnected), ...(loose.length ? [] : unconnected)];
+  const used = new Set(services.flatMap(volumesOf));
+  const unused = volumes.filter((it) => it.Stack === stack && !used.has(it));
   const lines = linesBetween(rows.map(nameOf), dependencies);
   const lanes = Math.max(0, ...lines.map((it) => it.lane + 1));
   const gutter = lanes && ARROW_ROOM + lanes * LANE_WIDTH;
@@ -84,24 +94,24 @@ export function StackPicture({ stack, services, members, traffic, ...props }: Pr
           {rows.map((service, row) => (
             <li key={service.ID} class="strand" onPointerEnter={() => setPointed(row)}>
               <Lines {...{ lines, row, pointed, gutter }} />
-              <ServiceBox {...{ service, traffic }} needs={dependencies.get(nameOf(service))} />
+              <ServiceBox
+                service={service}
+                state={stateOf(service)}
+                needs={dependencies.get(nameOf(service))}
+              />
               <Addresses {...{ service, traffic }} routes={routes.get(service.ID) ?? []} />
-              <Volumes class="stored" volumes={volumes.filter(isMountedBy(service))} />
+              <Volumes class="stored" volumes={[...new Set(volumesOf(service))]} />
             </li>
           ))}
         </ul>
         <div class="loose">
           {loose.map((service) => (
-            <ServiceBox key={service.ID} {...{ service, traffic }} />
+            <ServiceBox key={service.ID} service={service} state={stateOf(service)} />
           ))}
           <Volumes volumes={unused} />
         </div>
       </div>
-      {services.length > limit && (
-        <button class="more" onClick={() => setLimit(2 * limit)}>
-          Show more of the other {number(services.length - limit)}
-        </button>
-      )}
+      <ShowMore total={services.length} limit={limit} onMore={setLimit} />
     </Card>
   );
 }
@@ -173,22 +183,16 @@ function Few({ items }: { items: Children[] }) {
   );
 }
 
-interface RowProps {
-  service: Service;
-  traffic?: Traffic;
-}
-
-function ServiceBox({ service, traffic, needs = [] }: RowProps & { needs?: string[] }) {
-  const { RunningTasks = 0, DesiredTasks = 0 } = service.ServiceStatus ?? {};
-  const replicas = `${RunningTasks} of ${counted(DesiredTasks, "replica")}`;
+function ServiceBox(props: { service: Service; state: State; needs?: string[] }) {
+  const { service, state, needs = [] } = props;
   return (
     <Box
       class="service"
       icon={isJob(service) ? "jobs" : "services"}
       name={serviceLink(service)}
-      state={servingState(service, traffic)}
+      state={state}
     >
-      <span>{isJob(service) ? (scheduleOf(service) ?? "one-off job") : replicas}</span>
+      <span>{isJob(service) ? (scheduleOf(service) ?? "runs once") : replicasOf(service)}</span>
       <span class="image" title={imageOf(service)}>
         {imageOf(service)}
       </span>
@@ -207,12 +211,15 @@ function ServiceBox({ service, traffic, needs = [] }: RowProps & { needs?: strin
 }
 
 /** The routes of a service with the troubled ones first, and its published ports. */
-function Addresses({ service, traffic, routes }: RowProps & { routes: Route[] }) {
+function Addresses(props: { service: Service; traffic?: Traffic; routes: Route[] }) {
+  const { service, traffic, routes } = props;
   const stateOf = (route: Route) => routeState(route, traffic);
   const sorted = routes.toSorted((a, b) => urgency(stateOf(a)) - urgency(stateOf(b)));
   const sites = sorted.map((route) => (
     <Box key={route.Name} icon="routes" name={<RouteLink route={route} />} state={stateOf(route)}>
-      {route.Spec.Redirect ? "redirects" : `${number(route.RequestsPerSecond)} requests/s`}
+      {route.Spec.Redirect
+        ? "redirects"
+        : `${counted(route.RequestsPerSecond, "request")} per second`}
     </Box>
   ));
   const ports = (service.Endpoint.Ports ?? []).map(({ PublishedPort, TargetPort, Protocol }) => (

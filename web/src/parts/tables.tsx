@@ -7,22 +7,28 @@ import type { ContainerSummary, Service, Task } from "../api/docker";
 import { imageName, sortedBy } from "../format";
 import { cluster, groupBy } from "../state/cluster";
 import { useEngine } from "../state/load";
-import { containerState, hasEnded, isJob, isLost, nodeName, serviceState } from "../state/objects";
-import { type State, taskName, taskState, urgency } from "../state/objects";
-import { type Route, servingState, useRoutes, useTraffic } from "../state/routes";
+import {
+  containerState,
+  hasEnded,
+  imageOf,
+  isJob,
+  isLost,
+  nodeName,
+  ports,
+  serviceState,
+  type State,
+  taskName,
+  taskState,
+  urgency,
+} from "../state/objects";
+import { servingState, useRoutes, useTraffic } from "../state/routes";
 import { Card, Choice, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Meter, Prose, When } from "../ui/text";
 import { Link, nodeLink, serviceLink, taskLink } from "./links";
-import { RouteLink } from "./route-link";
+import { addresses } from "./route-link";
 
-export const ports = ({ Endpoint }: Service) =>
-  (Endpoint.Ports ?? []).map((it) => `${it.PublishedPort ?? ""}:${it.TargetPort}/${it.Protocol}`);
-
-export const imageOf = (service: Service) =>
-  imageName(service.Spec.TaskTemplate.ContainerSpec.Image);
-
-export function Replicas({ service }: { service: Service }) {
+function Replicas({ service }: { service: Service }) {
   const { RunningTasks = 0, DesiredTasks = 0, CompletedTasks = 0 } = service.ServiceStatus ?? {};
   if (isJob(service)) return <span class="muted">{CompletedTasks} completed</span>;
   return (
@@ -33,31 +39,10 @@ export function Replicas({ service }: { service: Service }) {
   );
 }
 
-/** A row has room for this many addresses. */
-const ADDRESSES_MAX = 2;
-
-function Addresses({ service, routes }: { service: Service; routes: Route[] }) {
-  const all = [...routes.map((it) => <RouteLink route={it} />), ...ports(service)];
-  return (
-    <>
-      {all.slice(0, ADDRESSES_MAX).map((it) => (
-        <div>{it}</div>
-      ))}
-      {all.length > ADDRESSES_MAX && (
-        <span class="muted">and {all.length - ADDRESSES_MAX} more</span>
-      )}
-    </>
-  );
-}
-
 export function ServiceTable({ services, filter }: { services: Service[]; filter?: string }) {
   const routes = groupBy(useRoutes().data ?? [], (it) => it.ServiceID);
   const traffic = useTraffic().data;
   const routesOf = (service: Service) => routes.get(service.ID) ?? [];
-  const addresses = (service: Service) => [
-    ...routesOf(service).map((it) => it.Name),
-    ...ports(service),
-  ];
   const stateOf = (service: Service) => servingState(service, traffic);
   return (
     <Table
@@ -84,9 +69,8 @@ export function ServiceTable({ services, filter }: { services: Service[]; filter
         { title: "Image", class: "wide", value: imageOf },
         {
           title: "Addresses",
-          value: (it) => addresses(it).join(" "),
-          cell: (it) =>
-            addresses(it).length > 0 && <Addresses service={it} routes={routesOf(it)} />,
+          value: (it) => [...routesOf(it).map((route) => route.Name), ...ports(it)].join(" "),
+          cell: (it) => addresses({ services: [it], routes: routesOf(it) }),
         },
         {
           title: "Changed",
@@ -159,7 +143,7 @@ export function TaskCard({ tasks, onNode, action, stateOf = taskState }: TaskCar
 export const useContainers = () =>
   useEngine<ContainerSummary[]>("/containers/json?all=true", "container");
 
-export const containerName = (it: ContainerSummary) => it.Names[0]?.slice(1) ?? it.Id;
+const containerName = (it: ContainerSummary) => it.Names[0]?.slice(1) ?? it.Id;
 
 const published = ({ Ports }: ContainerSummary) => {
   const open = Ports.filter((it) => it.PublicPort);

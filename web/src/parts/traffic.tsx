@@ -2,15 +2,14 @@
 
 import type { V1 } from "../api/client";
 import { latency, naturally, number, percent } from "../format";
+import { SAMPLE_MS } from "../state/load";
 import { errorShare, sumTraffic, type Traffic, useTraffic } from "../state/routes";
 import { Chart, LINES_MAX, type Mark } from "../ui/chart";
-import { Card, Empty, Loaded, Note, Partial } from "../ui/layout";
+import { Card, Empty, Incomplete, Loaded, Note } from "../ui/layout";
 import { ErrorShare } from "./route-link";
 import { firstStep, SpanChoice, useSpan } from "./span";
 
 const POINTS_MAX = 180;
-/** Nodes record their requests this often. A shorter step would be empty every other time. */
-const STEP_SECONDS_MIN = 10;
 
 type Series = V1["TrafficSeries"];
 
@@ -24,7 +23,8 @@ interface Props {
 export function TrafficCard({ services, marks }: Props) {
   const seconds = useSpan();
   const service = services?.length === 1 ? services[0] : undefined;
-  const points = Math.min(POINTS_MAX, seconds / STEP_SECONDS_MIN);
+  // A step that is shorter than the time between two samples would often be empty.
+  const points = Math.min(POINTS_MAX, (1000 * seconds) / SAMPLE_MS);
   const keep = (it: Series) => !services || services.includes(it.Service);
   const nameOf = (it: Series) => (service ? versionName(it.Version) : it.Service);
   return (
@@ -32,12 +32,13 @@ export function TrafficCard({ services, marks }: Props) {
       <Loaded from={useTraffic({ seconds, points, service })}>
         {(answer) => (
           <>
-            <Partial nodes={answer.SilentNodes.map((it) => it.Name || "the other nodes")} />
+            <Incomplete nodes={answer.SilentNodes.map((it) => it.Name || "the other nodes")} />
             {answer.Truncated && (
               <Note tone="warn">The routes with the fewest requests are not counted here.</Note>
             )}
             <Charts
               {...{ nameOf, marks }}
+              palette={services}
               answer={{ ...answer, Series: answer.Series.filter(keep) }}
             />
           </>
@@ -49,7 +50,7 @@ export function TrafficCard({ services, marks }: Props) {
 
 function versionName(version: Series["Version"]) {
   if (version == null) return "Answered by the proxy";
-  return version ? `Version ${version}` : "Earlier version";
+  return version ? `Tasks of v${version}` : "Earlier tasks";
 }
 
 interface ChartsProps {
@@ -57,9 +58,10 @@ interface ChartsProps {
   /** Series with the same name make one line. */
   nameOf(series: Series): string;
   marks?: Mark[];
+  palette?: string[];
 }
 
-function Charts({ answer, nameOf, marks }: ChartsProps) {
+function Charts({ answer, nameOf, marks, palette }: ChartsProps) {
   const { Times, StepSeconds, Series } = answer;
   const all = sumTraffic(answer);
   if (!all.requests) return <Empty icon="routes" title="No requests in this time" />;
@@ -81,7 +83,7 @@ function Charts({ answer, nameOf, marks }: ChartsProps) {
       count ? 100 * errorShare({ requests: count, errors: errors[step] ?? 0 }) : null,
     ),
   );
-  const common = { times: Times.slice(first), marks };
+  const common = { times: Times.slice(first), marks, palette };
   return (
     <div class="charts traffic">
       <Chart

@@ -3,13 +3,10 @@
 import { ApiError, type Call, v1, type V1 } from "../api/client";
 import type { Resources } from "../api/docker";
 import { bytes } from "../format";
-import { useLoad } from "../state/load";
+import { SAMPLE_MS, useLoad } from "../state/load";
 import { Chart, type Line, LINES_MAX, type Mark } from "../ui/chart";
-import { Card, Empty, Loaded, Partial } from "../ui/layout";
+import { Card, Empty, Incomplete, Loaded } from "../ui/layout";
 import { firstStep, SpanChoice, useSpan } from "./span";
-
-/** Nodes take a sample this often. */
-const SAMPLE_MS = 10_000;
 
 type Query = Call<"get", "/usage/history">["query"];
 type Measure = Exclude<keyof V1["UsageSeries"], "Name">;
@@ -34,6 +31,8 @@ interface Props {
   of: Query;
   /** Releases, for example. */
   marks?: Mark[];
+  /** The names of a stack's services, so that each has the same colour in all charts. */
+  palette?: string[];
   /** What each task may use. */
   limits?: Resources;
 }
@@ -45,7 +44,7 @@ export function Usage(props: Props) {
       <Loaded from={usage}>
         {(history) => (
           <>
-            <Partial nodes={history.SilentNodes.map((it) => it.Name || "the other nodes")} />
+            <Incomplete nodes={history.SilentNodes.map((it) => it.Name || "the other nodes")} />
             {latest(history.Total, "MemoryBytes") === undefined ? (
               <Empty icon="events" title="Nothing was recorded in this time" />
             ) : (
@@ -59,7 +58,7 @@ export function Usage(props: Props) {
 }
 
 /** A node's parts are its containers, which do not add up to the machine, so it shows its total. */
-function Charts({ history, of, marks, limits }: Props & { history: V1["UsageHistory"] }) {
+function Charts({ history, of, marks, palette, limits }: Props & { history: V1["UsageHistory"] }) {
   const { Times, Total, Parts } = history;
   const first = firstStep(Total.MemoryBytes.map((it) => it != null));
   const line = (name: string, measure: Measure, series = Total): Line => ({
@@ -79,9 +78,9 @@ function Charts({ history, of, marks, limits }: Props & { history: V1["UsageHist
     // A limit holds for each task, so the sum of all can't be compared with it.
     return [limit ? busiest(measure) : line("Used", measure)];
   };
-  const common = { times: Times.slice(first), marks };
+  const common = { times: Times.slice(first), marks, palette };
   const rate = { ...common, binary: true, format: (value: number) => `${bytes(value)}/s` };
-  const cores = (milli: number) => `${Number((milli / 10).toPrecision(3))} %`;
+  const cores = (milli: number) => `${Number((milli / 10).toPrecision(3))}%`;
   const { NanoCPUs = 0, MemoryBytes } = limits ?? {};
   return (
     <div class="charts">

@@ -19,7 +19,7 @@ export const Version = ({ of, state, back, children }: Props) => (
         <h2>Version {of.Version}</h2>
         <Badge {...state} />
         <span class="muted">
-          {of.Author ?? "the cluster"} · <When time={of.CreatedAt} />
+          deployed by {of.Author ?? "the cluster"} · <When time={of.CreatedAt} />
         </span>
       </div>
       {back || <span class="muted">Current</span>}

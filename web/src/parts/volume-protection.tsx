@@ -4,18 +4,17 @@ import { endBackups, setUpBackups } from "../actions/backup-settings";
 import { checkRepository, giveUp, rehearse, toChangeVolume } from "../actions/volume";
 import { DOUBTS, failOver, restore } from "../actions/volume-data";
 import { setUpCopies } from "../actions/volume-policy";
-import { v1, type V1 } from "../api/client";
+import { canWrite, v1, type V1 } from "../api/client";
 import { bytes, latency, moment } from "../format";
 import { useLoad } from "../state/load";
 import { state } from "../state/objects";
 import { lacksData, snapshotId, spanText, wholeCopies } from "../state/volumes";
-import { canWrite, Do } from "../ui/action";
+import { Do } from "../ui/action";
 import { Card, Empty, Facts, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
-import { Badge, When } from "../ui/text";
+import { Badge, code, When } from "../ui/text";
 import { LastBackup, LastCheck, Latest, period, policyFacts, Reason } from "./backups";
 import { nodeLink } from "./links";
-import { code } from "./settings";
 
 type Volume = V1["Volume"];
 
@@ -36,8 +35,8 @@ export function BackupsCard({ volume }: { volume: Volume }) {
           facts={{
             "Last backup": <LastBackup of={volume} />,
             ...policyFacts(policy),
-            "Runs before": code(policy.Before ?? undefined),
-            "Runs after": code(policy.After ?? undefined),
+            "Runs before": code(policy.Before),
+            "Runs after": code(policy.After),
           }}
         />
       ) : (
@@ -66,8 +65,17 @@ export function ProofsCard({ volume }: { volume: Volume }) {
       <Do action={checkRepository(volume)} />
     </>
   );
-  const detail =
-    proof && `snapshot ${snapshotId(proof.Snapshot)} on ${proof.Node}, in ${latency(proof.TookMs)}`;
+  const detail = proof && `on ${proof.Node}, in ${latency(proof.TookMs)}`;
+  const proved = proof && (
+    <span class="row">
+      {code(snapshotId(proof.Snapshot))}
+      {proof.BackupAt && (
+        <span class="muted">
+          made <When time={proof.BackupAt} />
+        </span>
+      )}
+    </span>
+  );
   return (
     <Card title="Proofs and checks" aside={aside}>
       <Facts
@@ -77,7 +85,8 @@ export function ProofsCard({ volume }: { volume: Volume }) {
           ) : (
             "Nothing proves that a backup comes back. For that, give the backups a command that tests the restored data."
           ),
-          "Test command": code(policy.Verify ?? undefined),
+          "Proved backup": policy.Verify && proved,
+          "Test command": code(policy.Verify),
           Rehearsals: policy.Verify && period(policy.VerifyEveryMs, "Every day"),
           "Last check": <LastCheck checks={volume.Checks} />,
           Checks: period(policy.CheckEveryMs, "Every week"),

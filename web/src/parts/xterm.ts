@@ -2,7 +2,7 @@
 
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
-import { type ApiError, withQuery } from "../api/client";
+import { ApiError, withQuery } from "../api/client";
 import { connect } from "../api/stream";
 
 /** More output than this that is not drawn yet is dropped, so that a flood can't exhaust the tab. */

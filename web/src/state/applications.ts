@@ -2,9 +2,13 @@
 
 import type { V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { groupBy } from "./cluster";
-import { isJob, serviceState, stackOf, type State, state, type Tone, urgency } from "./objects";
-import { type Route, routeState } from "./routes";
+import { cluster, groupBy } from "./cluster";
+import type { Loading } from "./load";
+import { isJob, serviceState, stackOf, state, type State, type Tone, urgency } from "./objects";
+import { isDeploying } from "./releases";
+import { type Route, routeState, useRoutes, useTraffic } from "./routes";
+import { isProblem, status } from "./status";
+import { hasLocalData } from "./volumes";
 
 type Condition = V1["Condition"];
 
@@ -32,9 +36,6 @@ export interface Sources {
 /** The conditions of the whole cluster that keep visitors from its routes. */
 const AT_THE_ENTRANCE = ["route_ports_closed", "floating_address_failing", "dns_records_failing"];
 
-const isDeploying = (stack?: V1["StackSummary"]) =>
-  stack?.Current.State === "preparing" || stack?.Current.State === "releasing";
-
 /** Its cost grows with the number of objects, and not with their product. */
 export function applications(from: Sources): Application[] {
   const volumesOf = volumeFinder([...from.volumes]);
@@ -54,7 +55,7 @@ export function applications(from: Sources): Application[] {
   stacks.delete("");
   // A new stack has no services yet, and a preview may have none left while its data still exists.
   for (const it of from.stacks) {
-    if (!stacks.has(it.Name) && (isDeploying(it) || it.ExpiresAt)) stacks.set(it.Name, []);
+    if (!stacks.has(it.Name) && (isDeploying(it.Current) || it.ExpiresAt)) stacks.set(it.Name, []);
   }
   return [
     ...Array.from(stacks, ([name, services]) => application("stack", name, services)),
@@ -62,8 +63,11 @@ export function applications(from: Sources): Application[] {
   ];
 }
 
-/** A mount names its volume, unless the name is a template. Then the volume names the service. */
-function volumeFinder(volumes: V1["Volume"][]) {
+/**
+ * Returns the function that finds the volumes of a service. A mount names its volume, unless the name
+ * is a template. Then the volume names the service.
+ */
+export function volumeFinder(volumes: V1["Volume"][]) {
   const byName = groupBy(volumes, (it) => it.Name);
   const bindings = volumes.flatMap((volume) => volume.BoundSlots.map((it) => ({ ...it, volume })));
   const byService = groupBy(bindings, (it) => it.ServiceID);
@@ -78,7 +82,7 @@ function volumeFinder(volumes: V1["Volume"][]) {
 }
 
 function problemFinder(conditions: Condition[]) {
-  const problems = conditions.filter((it) => it.Severity !== "notice");
+  const problems = conditions.filter(isProblem);
   const rank = new Map(problems.map((it, index) => [it, index]));
   const bySubject = groupBy(problems, ({ Subject }) =>
     Subject.Kind === "certificate" ? Subject.Name : Subject.ID,
@@ -105,7 +109,7 @@ export function applicationState(app: Application, traffic?: V1["RouteTraffic"])
   const activity = activityOf(app, servers);
   if (servers.length && !wanted.length && !activity) return state("idle", "stopped");
   // The routes of a new application have no tasks until it has started.
-  const isNew = app.summary?.Current.Version === 1 && isDeploying(app.summary);
+  const isNew = app.summary?.Current.Version === 1 && isDeploying(app.summary.Current);
   const routes = isNew ? [] : app.routes.map((it) => toneOf(it, traffic));
   const outage = outageOf(app, wanted, routes);
   if (outage) return state("bad", outage);
@@ -123,6 +127,35 @@ export function applicationState(app: Application, traffic?: V1["RouteTraffic"])
   if (wanted.length) return state("ok", routes.length ? "online" : "running");
   const jobs = app.services.map(serviceState).sort((a, b) => urgency(a) - urgency(b));
   return jobs[0] ?? state("idle", "empty");
+}
+
+/**
+ * Every application with its state. However many there are, this makes two requests. `all` is
+ * missing until the first answers are there.
+ */
+export function useApplications(stacks: Loading<V1["StackSummary"][]>) {
+  const { service, volume } = cluster.use();
+  const conditions = status.use()?.Conditions ?? [];
+  const [routes, traffic] = [useRoutes(), useTraffic()];
+  // Without its routes, an application might look well although no visitor reaches it.
+  const stateOf = (app: Application) => {
+    const known = applicationState(app, traffic.data);
+    return routes.error && known.tone === "ok" ? state("idle", "unknown") : known;
+  };
+  const hasAnswers = [routes, stacks].every((it) => it.data ?? it.error);
+  const all = applications({
+    services: service.values(),
+    volumes: volume.values(),
+    routes: routes.data ?? [],
+    stacks: stacks.data ?? [],
+    conditions,
+  }).map((app) => ({ app, state: stateOf(app) }));
+  return {
+    all: hasAnswers ? all : undefined,
+    routes,
+    traffic: traffic.data,
+    error: routes.error ?? stacks.error ?? traffic.error,
+  };
 }
 
 const isWanted = ({ ServiceStatus }: Service) => !!ServiceStatus?.DesiredTasks;
@@ -147,8 +180,8 @@ function outageOf({ problems }: Application, wanted: Service[], routes: (Tone | 
 
 /** What is under way, if anything is. A job that runs is an everyday matter. */
 function activityOf({ summary }: Application, servers: Service[]) {
-  if (summary?.Canary) return state("busy", `canary at ${summary.Canary.Percent} %`);
-  if (isDeploying(summary)) {
+  if (summary?.Canary) return state("busy", `canary at ${summary.Canary.Percent}%`);
+  if (isDeploying(summary?.Current)) {
     return state("busy", summary?.Current.RolledBack ? "rolling back" : "deploying");
   }
   return servers.map(serviceState).find((it) => it.tone === "busy");
@@ -184,16 +217,13 @@ function proofOf(volume: V1["Volume"], isPreview: boolean): Proof {
   return volume.LastRehearsal ? "proved" : "never proved";
 }
 
-/** Memory and storage elsewhere are not Shoal's to back up. */
-const hasLocalData = ({ Shared, Driver, Options }: V1["Volume"]) =>
-  !Shared && ["", "local"].includes(Driver) && !Options.device;
-
 /** The volume whose data is least sure to come back, and how many volumes were compared. */
 export function weakestBackup({ volumes, summary }: Application) {
   const all = volumes
     .filter(hasLocalData)
     .map((volume) => ({ volume, proof: proofOf(volume, !!summary?.ExpiresAt) }));
-  const provedMs = ({ LastRehearsal }: V1["Volume"]) => Date.parse(LastRehearsal?.At ?? "") || 0;
+  const provedMs = ({ LastRehearsal }: V1["Volume"]) =>
+    Date.parse(LastRehearsal?.BackupAt ?? "") || 0;
   all.sort(
     (a, b) =>
       PROOFS.indexOf(a.proof) - PROOFS.indexOf(b.proof) || provedMs(a.volume) - provedMs(b.volume),

@@ -4,7 +4,7 @@
 import { ApiError, type V1 } from "../api/client";
 import type { Network, Node, Secret, Service, Task } from "../api/docker";
 import { follow } from "../api/stream";
-import { Observable, throttled } from "./observable";
+import { Observable, throttled } from "../observable";
 
 const RENDER_GAP_MS = 100;
 /** The daemon sends a line at least every ten seconds. */

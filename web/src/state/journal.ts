@@ -3,8 +3,8 @@
 import { useEffect, useState } from "preact/hooks";
 import type { Call, V1 } from "../api/client";
 import { follow } from "../api/stream";
+import { throttled } from "../observable";
 import type { Loading } from "./load";
-import { throttled } from "./observable";
 
 interface Entries {
   "/events": V1["Event"];

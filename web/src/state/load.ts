@@ -3,10 +3,12 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { docker, isForbidden, withQuery } from "../api/client";
 import { followPath } from "../api/stream";
-import { Observable, throttled } from "./observable";
+import { Observable, throttled } from "../observable";
 
 const RELOAD_GAP_MS = 300;
 const RETRY_MS = 3000;
+/** Nodes record their usage and their requests this often, so asking more often tells nothing new. */
+export const SAMPLE_MS = 10_000;
 
 /** Both are set if a later attempt has failed. Neither is while the first one runs. */
 export interface Loading<T> {

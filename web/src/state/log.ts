@@ -3,8 +3,8 @@
 import { useEffect, useState } from "preact/hooks";
 import { uncoloured } from "../ansi";
 import type { LogFilter, LogLine, LogSource } from "../api/logs";
+import { throttled } from "../observable";
 import type { Loading } from "./load";
-import { throttled } from "./observable";
 
 export const KEPT_LINES_MAX = 10_000;
 const DRAW_GAP_MS = 200;

@@ -2,9 +2,9 @@
 
 import type { V1 } from "../api/client";
 import type { Labels, Node, Service, Task, TaskState } from "../api/docker";
-import { sentence, shortId } from "../format";
+import { counted, imageName, sentence, shortId } from "../format";
 import { cluster } from "./cluster";
-import { gravest } from "./status";
+import { gravest, isProblem } from "./status";
 
 /** What a colour means: well, under way, needs a look, broken, at rest. */
 export type Tone = "ok" | "busy" | "warn" | "bad" | "idle";
@@ -31,13 +31,32 @@ export const SEVERITY_TONES = {
 /** The state that a condition gives to the object with this id. A notice gives none. */
 export function trouble(id: string): State | undefined {
   const condition = gravest.get(id);
-  if (!condition || condition.Severity === "notice") return undefined;
+  if (!condition || !isProblem(condition)) return undefined;
   return state(SEVERITY_TONES[condition.Severity], condition.Kind.replace(/^node_/, ""));
 }
 
-export const stackIn = (labels: Labels | null) => labels?.["com.docker.stack.namespace"];
+export const STACK_LABEL = "com.docker.stack.namespace";
+
+export const stackIn = (labels: Labels | null) => labels?.[STACK_LABEL];
 
 export const stackOf = (service: Service) => stackIn(service.Spec.Labels);
+
+export const allServices = () => [...cluster.value.service.values()];
+
+export const serviceNamed = (name: string) => allServices().find((it) => it.Spec.Name === name);
+
+export const servicesOf = (stack: string) => allServices().filter((it) => stackOf(it) === stack);
+
+export const imageOf = (service: Service) =>
+  imageName(service.Spec.TaskTemplate.ContainerSpec.Image);
+
+/** The published ports, as the flag `--publish` takes them. */
+export const ports = ({ Endpoint }: Service) =>
+  (Endpoint.Ports ?? []).map((it) => `${it.PublishedPort ?? ""}:${it.TargetPort}/${it.Protocol}`);
+
+/** Such as `2 of 3 replicas`. */
+export const replicasOf = ({ ServiceStatus: counts }: Service) =>
+  `${counts?.RunningTasks ?? 0} of ${counted(counts?.DesiredTasks ?? 0, "replica")}`;
 
 export const isJob = ({ Spec: { Mode } }: Service) => !!(Mode.ReplicatedJob ?? Mode.GlobalJob);
 

@@ -3,7 +3,7 @@
 import { v1, type V1 } from "../api/client";
 import type { Service, Task } from "../api/docker";
 import { useLoad } from "./load";
-import { tasksOf, trouble } from "./objects";
+import { state, type State, tasksOf, trouble } from "./objects";
 
 /** The numbers of requests change without any change of an object. */
 const UNFINISHED_EVERY_MS = 2000;
@@ -35,4 +35,10 @@ export function isOfRelease({ UpdateStatus, Spec }: Service, task: Task) {
     JSON.stringify([it.Image, it.Command ?? [], it.Args ?? [], it.Env ?? []]);
   const isYoung = Date.parse(task.CreatedAt) >= Date.parse(UpdateStatus?.StartedAt ?? "");
   return isYoung && program(task.Spec) === program(Spec.TaskTemplate);
+}
+
+/** Only the service's progress tells a canary from a paused update, and how it does. */
+export function withCanary(known: State, health?: V1["CanaryHealth"] | null) {
+  if (health === "failing" && known.tone !== "bad") return state("bad", "canary failing");
+  return health && known.tone === "busy" ? state("busy", "trying a canary") : known;
 }

@@ -2,12 +2,10 @@
 
 import { v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { useLoad } from "./load";
-import { serviceState, type State, state, type Tone } from "./objects";
+import { SAMPLE_MS, useLoad } from "./load";
+import { serviceState, state, type State, type Tone } from "./objects";
 
 const ROUTES_EVERY_MS = 5000;
-/** Nodes record their requests this often. */
-const SAMPLE_MS = 10_000;
 /** The requests of this time count for the present state of a route. */
 const RECENT_SECONDS = 120;
 /** From this share of errors on, the page draws attention to them. */
@@ -89,10 +87,10 @@ const ROUTE_TONES = {
   closed: "bad",
 } satisfies Record<V1["RouteState"], Tone>;
 
-/** The daemon ignores the errors of a single path or client. They still keep a badge from being green. */
+/** The daemon ignores the errors of a single path or client. They still turn a badge amber. */
 function unlessErrors(known: State, { recent }: Traffic) {
   const hasErrors = errorShare(recent) >= NOTABLE_ERROR_SHARE;
-  return known.tone === "ok" && hasErrors ? state("warn", "recent errors") : known;
+  return ["ok", "busy"].includes(known.tone) && hasErrors ? state("warn", "recent errors") : known;
 }
 
 /** What a visitor of the route meets. `traffic` is an answer of `useTraffic`. */

@@ -1,6 +1,6 @@
-// The newest version of every stack, in one request.
+// What the managers keep of stacks: their versions, and the file of each version.
 
-import { v1 } from "../api/client";
+import { isNotFound, v1 } from "../api/client";
 import { useLoad } from "./load";
 
 const EVERY_MS = 5000;
@@ -8,3 +8,14 @@ const EVERY_MS = 5000;
 /** The stacks that the caller sees. Those that Docker's client has deployed are not among them. */
 export const useStacks = () =>
   useLoad("", (signal) => v1("get", "/stacks", { signal }), { everyMs: EVERY_MS });
+
+/** Null for a stack that Docker's client has deployed, which has services but no versions. */
+export const readStack = (name: string) =>
+  v1("get", "/stacks/{name}", { name }).catch((error: unknown) => {
+    if (isNotFound(error)) return null;
+    throw error;
+  });
+
+/** A file holds the variables of its services, so only deployers may read this. */
+export const readContent = (name: string, version: number) =>
+  v1("get", "/stacks/{name}/content", { name, query: { version } });

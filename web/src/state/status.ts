@@ -1,9 +1,9 @@
 // What is wrong, as the daemon tells it. The page derives no conditions of its own.
 
-import type { ApiError, V1 } from "../api/client";
+import { ApiError, type V1 } from "../api/client";
 import { follow } from "../api/stream";
+import { Observable } from "../observable";
 import { SILENCE_MS_MAX } from "./cluster";
-import { Observable } from "./observable";
 
 export const status = new Observable<V1["Status"] | undefined>(undefined);
 /** Set while the daemon can't be reached. */
@@ -11,6 +11,9 @@ export const outage = new Observable<{ sinceMs: number; error: ApiError } | unde
 
 /** The gravest condition of each object, by the object's id. */
 export const gravest = new Map<string, V1["Condition"]>();
+
+/** A notice is worth knowing, but nothing is wrong. */
+export const isProblem = (condition: V1["Condition"]) => condition.Severity !== "notice";
 
 /** What the page shows may no longer be true. */
 export const isStale = () => !!(outage.value || status.value?.Stale);

@@ -1,6 +1,6 @@
 // Light or dark: as the system has it, until the user chooses the other.
 
-import { Observable } from "./observable";
+import { Observable } from "../observable";
 
 const system = matchMedia("(prefers-color-scheme: dark)");
 export const dark = new Observable(false);

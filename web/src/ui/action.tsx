@@ -3,40 +3,25 @@
 
 import type { ComponentChildren as Children } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { may, type Right, session } from "../api/client";
+import { canWrite, type Right } from "../api/client";
 import { shellWords } from "../format";
+import { Observable } from "../observable";
 import { actionsDone, useSettled } from "../state/load";
 import type { Tone } from "../state/objects";
-import { Observable } from "../state/observable";
-import { Failure, Note } from "./layout";
+import { type Field, initialValue, Input } from "./field";
+import { Failure, Note, Warnings } from "./layout";
 import { Modal } from "./modal";
 import { Command, Prose } from "./text";
 
 const TOAST_MS = 6000;
 
-export interface Field {
-  label: string;
-  /** `lines` is a text of several lines. */
-  type?: "number" | "checkbox" | "password" | "lines";
-  /** Makes it a choice: each value with its text. The first is chosen unless there is `initial`. */
-  options?: Record<string, string>;
-  /** A sentence below the field, such as an example. */
-  hint?: string;
-  initial?: string;
-  optional?: boolean;
-  max?: number;
-  /** A checkbox that must be ticked. */
-  required?: boolean;
-  /** The field is shown only while this holds. While it is hidden, its value is empty. */
-  when?(values: Record<string, string>): boolean;
-}
-
-/** An outcome that must not be missed. The dialog stays to show it. */
-export interface Handover {
+/** How an action has ended. With a value or a warning, a dialog shows it until the user has read it. */
+export interface Outcome {
   text: string;
   /** What the action has made and nobody can look up later, such as a token. */
   value?: string;
-  warnings?: string[];
+  /** Those that are empty are left out. */
+  warnings?: (string | null | undefined)[];
 }
 
 /** Says what a long action is doing now. */
@@ -59,15 +44,19 @@ export interface Action<Key extends string = never> {
   /** The arguments of `shoal`. Those that are empty are left out. */
   command(values: Record<Key, string>): (string | false)[];
   preview?(values: Record<Key, string>): Children;
-  /** May return what to tell the user. */
-  run(values: Record<Key, string>, report: Report): Promise<string | Handover | void>;
+  /** Returns what to tell the user, in whole sentences. */
+  run(values: Record<Key, string>, report: Report): Promise<string | Outcome>;
 }
 
 const asked = new Observable<Action<string> | undefined>(undefined);
+/** The outcomes that must not be missed, the oldest first. */
+const unread = new Observable<(Outcome & { title: string })[]>([]);
 const toast = new Observable<{ text: string; tone: Tone } | undefined>(undefined);
 
-export const canWrite = (needs: Right) =>
-  typeof session.value === "object" && !session.value.ReadOnly && may(needs);
+// A dialog belongs to the page that has opened it.
+addEventListener("hashchange", () => asked.set(undefined));
+
+const titleOf = ({ verb, object }: { verb: string; object: string }) => `${verb} ${object}`;
 
 /** The button of an action. A read-only session has none, nor has a role that is too low. */
 export function Do<Key extends string>(props: {
@@ -77,7 +66,7 @@ export function Do<Key extends string>(props: {
 }) {
   const { action, text, primary } = props;
   const ask = () => asked.set(action as Action<string>);
-  const label = text ?? `${action.verb} ${action.object}`;
+  const label = text ?? titleOf(action);
   return (
     canWrite(action.needs) && (
       <button
@@ -93,10 +82,11 @@ export function Do<Key extends string>(props: {
 }
 
 export function Actions() {
-  const [action, told] = [asked.use(), toast.use()];
+  const [action, [outcome], told] = [asked.use(), unread.use(), toast.use()];
   return (
     <>
-      {action && <Dialog key={`${action.verb} ${action.object}`} action={action} />}
+      {action && <Dialog key={titleOf(action)} action={action} />}
+      {!action && outcome && <OutcomeDialog key={outcome} {...outcome} />}
       <div class="toast" aria-live="polite">
         {told && (
           <Note tone={told.tone}>
@@ -114,37 +104,32 @@ function tell(text: string, tone: Tone = "ok") {
   setTimeout(() => toast.value === told && toast.set(undefined), TOAST_MS + 30 * text.length);
 }
 
-const initialValue = ({ initial, options = {} }: Field) => initial ?? Object.keys(options)[0] ?? "";
-
-/** Runs the action. If its dialog was closed meanwhile, the outcome becomes a toast. */
+/** Runs the action. If its dialog was closed meanwhile, a warning or a failure becomes a toast. */
 function useRun(action: Action<string>) {
-  const [outcome, setOutcome] = useState<Error | "running">();
+  const [attempt, setAttempt] = useState<Error | "running">();
   const [step, setStep] = useState("");
-  const [handover, setHandover] = useState<Handover>();
   const isOpen = useRef(true);
   useEffect(() => () => void (isOpen.current = false), []);
   const close = () => isOpen.current && asked.value === action && asked.set(undefined);
 
   const run = async (values: Record<string, string>) => {
-    setOutcome("running");
+    setAttempt("running");
     try {
       const result = await action.run(values, setStep);
-      if (typeof result !== "object") {
-        tell(result || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`);
-        close();
-      } else if (isOpen.current) setHandover(result);
-      else {
-        const { text, warnings = [] } = result;
-        tell([text, ...warnings].join("\n"), warnings.length ? "warn" : "ok");
-      }
+      const outcome = typeof result === "string" ? { text: result } : result;
+      const warnings = outcome.warnings?.filter(Boolean) ?? [];
+      if (outcome.value || (warnings.length && isOpen.current)) {
+        unread.set([...unread.value, { ...outcome, title: titleOf(action) }]);
+      } else tell([outcome.text, ...warnings].join("\n"), warnings.length ? "warn" : "ok");
+      close();
     } catch (error) {
-      if (isOpen.current) setOutcome(error as Error);
+      if (isOpen.current) setAttempt(error as Error);
       else tell((error as Error).message, "bad");
     }
     setStep("");
     actionsDone.set(actionsDone.value + 1);
   };
-  return { outcome, step, handover, run, close };
+  return { attempt, step, run, close };
 }
 
 function Dialog({ action }: { action: Action<string> }) {
@@ -158,13 +143,12 @@ function Dialog({ action }: { action: Action<string> }) {
     );
   const fields = all.filter(([, field]) => field.when?.(typed) !== false);
   const [values, settled] = [shown(typed), shown(useSettled(typed))];
-  const { outcome, step, handover, run, close } = useRun(action);
-  const title = `${action.verb} ${action.object}`;
+  const { attempt, step, run, close } = useRun(action);
+  const title = titleOf(action);
   const submit = (event: Event) => {
     event.preventDefault();
     void run(values);
   };
-  if (handover) return <HandedOver {...handover} title={title} onClose={close} />;
   const words = action.command(values).filter((it): it is string => !!it);
   return (
     <Modal label={title} onClose={close}>
@@ -187,7 +171,7 @@ function Dialog({ action }: { action: Action<string> }) {
         <UndoneBy stack={action.definedBy} />
         <Command line={`shoal ${shellWords(words)}`} />
         <footer class="row">
-          {outcome instanceof Error && <Failure error={outcome} />}
+          {attempt instanceof Error && <Failure error={attempt} />}
           {step && (
             <Note tone="busy">
               <Prose text={step} /> It goes on if you close this.
@@ -199,7 +183,7 @@ function Dialog({ action }: { action: Action<string> }) {
           <button
             class={action.danger ? "danger" : "primary"}
             autofocus={!action.danger && !fields.length}
-            disabled={outcome === "running"}
+            disabled={attempt === "running"}
           >
             {action.verb}
           </button>
@@ -218,90 +202,23 @@ export const UndoneBy = ({ stack, only }: { stack?: string | null; only?: string
     </Note>
   );
 
-const HandedOver = (props: Handover & { title: string; onClose(): void }) => (
-  <Modal label={props.title} onClose={props.onClose}>
-    <form class="flow">
-      <h2>{props.title}</h2>
-      <p>
-        <Prose text={props.text} />
-      </p>
-      {props.warnings?.map((text) => (
-        <Note tone="warn">
+function OutcomeDialog({ title, text, warnings, value }: Outcome & { title: string }) {
+  const close = () => unread.set(unread.value.slice(1));
+  return (
+    <Modal label={title} onClose={close}>
+      <form class="flow">
+        <h2>{title}</h2>
+        <p>
           <Prose text={text} />
-        </Note>
-      ))}
-      {props.value && <Command line={props.value} elsewhere />}
-      <footer class="row">
-        <button type="button" class="primary" autofocus onClick={props.onClose}>
-          Done
-        </button>
-      </footer>
-    </form>
-  </Modal>
-);
-
-interface InputProps {
-  field: Field;
-  value: string;
-  onInput(value: string): void;
-}
-
-function Input(props: InputProps) {
-  const { field, value, onInput } = props;
-  if (field.type === "checkbox") {
-    return (
-      <label class="row">
-        <input
-          type="checkbox"
-          checked={!!value}
-          required={field.required}
-          onChange={() => onInput(value ? "" : "on")}
-        />
-        {field.label}
-      </label>
-    );
-  }
-  return (
-    <div class="field">
-      <label class="field">
-        {field.label}
-        <Control {...props} />
-      </label>
-      {field.hint && (
-        <span class="muted">
-          <Prose text={field.hint} />
-        </span>
-      )}
-    </div>
-  );
-}
-
-function Control({ field, value, onInput }: InputProps) {
-  const common = {
-    value,
-    "aria-label": field.label,
-    required: !field.optional,
-    onInput: (event: { currentTarget: { value: string } }) => onInput(event.currentTarget.value),
-  };
-  if (field.options) {
-    return (
-      <select {...common} required={false}>
-        {Object.entries(field.options).map(([key, text]) => (
-          <option value={key}>{text}</option>
-        ))}
-      </select>
-    );
-  }
-  if (field.type === "lines") return <textarea {...common} rows={5} spellcheck={false} />;
-  return (
-    <input
-      {...common}
-      type={field.type as "number"}
-      min={0}
-      max={field.max}
-      spellcheck={false}
-      autocomplete={field.type === "password" ? "new-password" : "off"}
-      onFocus={(event) => event.currentTarget.select()}
-    />
+        </p>
+        <Warnings texts={warnings} />
+        {value && <Command line={value} elsewhere />}
+        <footer class="row">
+          <button type="button" class="primary" autofocus onClick={close}>
+            Done
+          </button>
+        </footer>
+      </form>
+    </Modal>
   );
 }

@@ -36,8 +36,15 @@ interface Props {
   /** The axis has steps that are round in units of 1024. */
   binary?: boolean;
   marks?: Mark[];
+  /** Lines with these names have the same colours in all charts that are given this list. */
+  palette?: string[];
   /** The value that no line can exceed. It is drawn as a horizontal line. */
   limit?: number;
+}
+
+function coloursOf({ lines, palette = [] }: Props) {
+  const fits = palette.length <= LINES_MAX && lines.every((it) => palette.includes(it.name));
+  return lines.map((line, index) => COLOURS[fits ? palette.indexOf(line.name) : index]);
 }
 
 export function Chart(props: Props) {
@@ -49,7 +56,8 @@ export function Chart(props: Props) {
   const [pointed, setPointed] = useState<number | null | undefined>(null);
   const data: uPlot.AlignedData = [times, ...lines.map((line) => line.values)];
   const isDark = dark.use();
-  const names = lines.map((line) => line.name).join();
+  const colours = coloursOf(props);
+  const names = [...lines.map((line) => line.name), ...colours].join();
 
   useEffect(() => {
     const element = box.current!;
@@ -87,7 +95,7 @@ export function Chart(props: Props) {
         {lines.map((line, index) => {
           const value = shown(line);
           return (
-            <li style={{ "--colour": COLOURS[index] }}>
+            <li style={{ "--colour": colours[index] }}>
               {line.name} <b>{value == null ? "–" : format(value)}</b>
             </li>
           );
@@ -142,13 +150,14 @@ const lonely = (values: ArrayLike<number | null | undefined> = []) =>
     (index) => values[index] != null && values[index - 1] == null && values[index + 1] == null,
   );
 
-function options({ lines, format, binary, limit = 0 }: Props, element: HTMLElement) {
+function options(props: Props, element: HTMLElement) {
+  const { lines, format, binary, limit = 0 } = props;
   const top = (max: number) => Math.max(max, limit <= LIMIT_FACTOR_MAX * max ? limit : 0);
   const { color, borderColor, fontFamily } = getComputedStyle(element);
   const axis = { stroke: color, font: `11px ${fontFamily}`, ticks: { show: false } };
-  const series = lines.map((_, index) => ({
-    stroke: COLOURS[index],
-    fill: lines.length < 3 ? `${COLOURS[index]}1c` : undefined,
+  const series = coloursOf(props).map((colour, index) => ({
+    stroke: colour,
+    fill: lines.length < 3 ? `${colour}1c` : undefined,
     width: 1.5,
     points: { show: false, size: 4, filter: (plot: uPlot) => lonely(plot.data[index + 1]) },
   }));

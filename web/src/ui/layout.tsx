@@ -2,10 +2,10 @@
 
 import type { ComponentChildren as Children } from "preact";
 import { useEffect } from "preact/hooks";
-import { sentence } from "../format";
+import { counted, firstNames, number, sentence } from "../format";
+import { address, href } from "../state/address";
 import type { Loading } from "../state/load";
 import type { State, Tone } from "../state/objects";
-import { href, route } from "../state/route";
 import { outage } from "../state/status";
 import { Icon, type IconName } from "./icon";
 import { Badge, Command, Prose } from "./text";
@@ -48,7 +48,7 @@ export function Page({ title, parents, state, summary, actions, children }: Page
 
 /** Shows the tab that the address names, or else the first. */
 export function Tabs({ tabs }: { tabs: Record<string, Children> }) {
-  const [section = "", object = "", wanted = ""] = route.use();
+  const [section = "", object = "", wanted = ""] = address.use();
   const names = Object.keys(tabs).filter((name) => tabs[name]);
   const current = names.includes(wanted) ? wanted : (names[0] ?? "");
   return (
@@ -105,6 +105,27 @@ export const Note = ({ tone, children }: { tone: Tone; children: Children }) => 
   </div>
 );
 
+const WARNINGS_MAX = 20;
+
+/** One note with those of the daemon's texts that are not empty. */
+export function Warnings({ texts = [] }: { texts?: (string | false | null | undefined)[] }) {
+  const all = [...new Set(texts.flatMap((text) => text || []))];
+  return (
+    all.length > 0 && (
+      <Note tone="warn">
+        {all.slice(0, WARNINGS_MAX).map((text) => (
+          <p>
+            <Prose text={sentence(text)} />
+          </p>
+        ))}
+        {all.length > WARNINGS_MAX && (
+          <p>And {counted(all.length - WARNINGS_MAX, "more warning")}.</p>
+        )}
+      </Note>
+    )
+  );
+}
+
 export const Failure = ({ error }: { error: Error }) => (
   <Note tone="bad">
     <Prose text={error.message} />
@@ -116,12 +137,17 @@ export const Unread = ({ error }: { error?: Error }) =>
   !outage.use() && error && <Failure error={error} />;
 
 /** Says which nodes are missing from an answer. */
-export const Partial = ({ nodes }: { nodes: string[] }) =>
+export const Incomplete = ({ nodes }: { nodes: string[] }) =>
   nodes.length > 0 && (
-    <Note tone="warn">
-      This is incomplete: no answer from {nodes.slice(0, 5).join(", ")}
-      {nodes.length > 5 && ` and ${nodes.length - 5} more`}.
-    </Note>
+    <Note tone="warn">This is incomplete: no answer from {firstNames(nodes)}.</Note>
+  );
+
+/** The button below a list of `total` rows that draws only `limit` of them. */
+export const ShowMore = (props: { total: number; limit: number; onMore(limit: number): void }) =>
+  props.total > props.limit && (
+    <button class="more" onClick={() => props.onMore(2 * props.limit)}>
+      Show more ({number(props.total - props.limit)} left)
+    </button>
   );
 
 export interface EmptyProps {

@@ -4,7 +4,7 @@
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
 import { naturally, number } from "../format";
-import { Empty, type EmptyProps, Search } from "./layout";
+import { Empty, type EmptyProps, Search, ShowMore } from "./layout";
 import { None } from "./text";
 
 const PAGE_ROWS = 50;
@@ -88,11 +88,7 @@ export function Table<Row>({ rows, keyOf, empty, filter, ...props }: Props<Row>)
         </tbody>
       </table>
       {!shown.length && <Empty icon="search" title="Nothing matches" />}
-      {shown.length > limit && (
-        <button class="more" onClick={() => setLimit(2 * limit)}>
-          Show more of the other {number(shown.length - limit)}
-        </button>
-      )}
+      <ShowMore total={shown.length} limit={limit} onMore={setLimit} />
     </>
   );
 }

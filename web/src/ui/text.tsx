@@ -1,15 +1,27 @@
 // Small pieces that stand in a line of text.
 
+import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { session } from "../api/client";
-import { duration, printable } from "../format";
+import { duration, number, printable } from "../format";
+import { Observable } from "../observable";
 import type { State, Tone } from "../state/objects";
-import { Observable } from "../state/observable";
 import { Icon } from "./icon";
 
 export const Badge = ({ tone, label }: State) => <span class={`badge ${tone}`}>{label}</span>;
 
 export const None = () => <span class="muted">–</span>;
+
+/** Text from the cluster in a font of fixed width, or nothing if there is none. */
+export const code = (text: string | null | undefined) => text && <code>{printable(text)}</code>;
+
+/** The first `max` items in a row that wraps, and how many others there are. */
+export const Some = ({ items, max }: { items: ComponentChildren[]; max: number }) => (
+  <span class="row some">
+    {items.slice(0, max)}
+    {items.length > max && <span class="muted">and {number(items.length - max)} more</span>}
+  </span>
+);
 
 /** A message of the daemon, which marks names and commands with backticks. */
 export const Prose = ({ text }: { text: string }) => (

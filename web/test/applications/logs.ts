@@ -21,6 +21,7 @@ services:
         printf '\033[33mWARN\033[0m a slow query \033[2m(840 ms)\033[0m\n' >&2
         printf '\033[97;41m ERROR \033[0m \033[38;5;196mthe card was declined\033[0m\n'
         echo '${HOSTILE}'
+        echo 'GET /health 200 "shoal-probe"'
         exec sleep 999
   queue:
     <<: *base
@@ -55,7 +56,11 @@ async function ofStack(ui: Dashboard) {
   await see(log.locator(".stderr:not(.bad)"), "a slow query");
   await log.getByText(HOSTILE, { exact: true }).waitFor();
   assert.equal(await log.getByText("order").count(), 0);
+  await page.getByLabel("Show health checks").waitFor();
+  assert.equal(await log.getByText("GET /health").count(), 0);
   await ui.judge("logs-colours");
+  await page.getByLabel("Show health checks").check();
+  await see(log, "GET /health");
 
   await page.getByLabel("Service", { exact: true }).selectOption("diary_queue");
   await see(log, `order ${FLOOD_LINES}`);

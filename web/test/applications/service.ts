@@ -121,7 +121,7 @@ async function canaries(ui: Dashboard) {
   await eventually(["Promote"], () => visit(HOST, "/cgi-bin/menu", 40).then(() => mainButtons(ui)));
   const chart = (card: string, name: string) =>
     ui.card(card).getByRole("figure").filter({ hasText: name });
-  await see(chart("Requests", "Errors").locator("figcaption"), /[1-9][\d.]* %/);
+  await see(chart("Requests", "Errors").locator("figcaption"), /[1-9][\d.]*%/);
   await see(chart("Requests", "Latency"), /Marked: .*v\d/);
   await see(chart("Usage", "Memory"), "Limit 16 MiB");
   await ui.judge("service-canary-well");

@@ -89,7 +89,7 @@ async function picture(ui: Dashboard) {
   await eventually(["bakery_db", "bakery_data"], () => links(2));
   const site = rows.getByRole("link", { name: HOST, exact: true });
   assert.equal(await site.getAttribute("href"), `https://${HOST}/`);
-  await see(ui.card("Services").locator(".loose"), "bakery_mailer");
+  await eventually(["bakery_mailer"], () => links(3));
   await ui.judge("stack-picture");
 }
 
@@ -117,15 +117,19 @@ async function canary(ui: Dashboard) {
   await ui.visit("Stacks", STACK);
   const card = ui.card("Canary");
   const mainButtons = () => card.locator("button.primary").allInnerTexts();
-  await see(card, "has not answered enough requests");
+  await see(card, "too early to tell");
   assert.deepEqual(await mainButtons(), []);
   assert.ok((await visit(HOST, "/cgi-bin/order", 60)).includes(500));
   await see(card.getByRole("alert"), "The canary is failing");
   assert.deepEqual(await mainButtons(), ["Abort"]);
+  await see(ui.card("Services"), "Canary failing");
   await ui.judge("stack-canary");
-  await ui.act(`Abort ${STACK}`, `stack abort ${STACK}`);
+  await see(await ui.ask(`Promote the canary of ${STACK}`), "all visitors get the failing version");
+  await ui.page.keyboard.press("Escape");
+  await ui.act(`Abort the deployment of ${STACK}`, `stack abort ${STACK}`);
   await see(ui.card("Deployment"), /^Rolled back$/);
   assert.deepEqual(await visit(HOST, "/cgi-bin/order", 4), [200, 200, 200, 200]);
+  await see(ui.page.locator(".page-head"), "version 3: rolled back");
   await ui.judge("stack-rolled-back");
 }
 
@@ -133,6 +137,7 @@ async function releases(ui: Dashboard) {
   await ui.follow("Releases");
   const first = ui.card("Version 1");
   await see(first, /Commit [0-9a-f]{7} on ovens/);
+  await see(ui.card("Version 2"), "The services have gone back to it");
   await first.getByText("Build log").click();
   await see(first, "kneading the dough");
   await ui.card("Version 2").getByText("Changes to the file").click();

@@ -14,12 +14,14 @@ services:
     command: sh -c 'mkdir -p /www/cgi-bin; printf "#!/bin/sh\\ncat >>/received; echo" >/www/cgi-bin/alert; chmod +x /www/cgi-bin/alert; exec httpd -f -p 80 -h /www'
     ports: [{ target: 80, published: 9351, mode: host }]
     secrets: [team-key]
+    x-secret-env: { TOKEN: token }
     configs: [team-motto]
     deploy:
       placement: { constraints: [node.hostname == manager1] }
       update_config: { monitor: 100ms }
 secrets:
   team-key: { external: true }
+  token: { content: from-the-file }
 configs:
   team-motto: { external: true }
 `;
@@ -55,6 +57,12 @@ async function secrets(ui: Dashboard) {
   assert.equal(await read("/run/secrets/team-key"), "first-ключ");
 
   await see(ui.row("team-key"), "team_hook");
+  await see(ui.row("team_token"), "team_hook");
+  await see(await ui.ask("Replace team_token"), "The next deployment of team undoes this");
+  // A dialog does not follow the user to another page.
+  await ui.page.evaluate(`location.hash = "#/alerts"`);
+  await ui.page.getByRole("dialog").waitFor({ state: "detached" });
+  await ui.visit("Secrets");
   const dialog = await ui.ask("Replace team-key");
   await see(dialog, "get new tasks: team_hook");
   await fill(ui, { Data: "second-key" });
@@ -160,7 +168,9 @@ async function audit(ui: Dashboard) {
 
 export async function team(ui: Dashboard) {
   for (const part of [secrets, alerts, people, audit]) await part(ui);
-  await run("access", "close");
+  await ui.visit("People");
+  await ui.act("Close the port", "access close");
+  await see(ui.page, "Users and tokens come in through it, so open it first");
   await run("stack", "rm", "team");
   await run("secret", "rm", "team-key");
   await run("config", "rm", "team-motto");

@@ -156,6 +156,14 @@ export async function volumes(ui: Dashboard) {
   const snapshot = await setUpBackups(ui, repository);
   await ui.act("Rehearse a restore of vault_data", "volume verify vault_data@");
   await see(ui.row(snapshot), "Proved");
+  const made = await inspect("vault_data", ".LastBackup.At");
+  assert.equal(await inspect("vault_data", ".LastRehearsal.BackupAt"), made);
+  await see(ui.card("Proofs and checks"), /^made /);
+  await ui.visit("Secrets");
+  await see(ui.row("vault-backup"), "backups of vault_data");
+  await ui.visit("Overview");
+  await see(ui.card("Application vault"), "the worst of 2 volumes");
+  await ui.visit("Volumes", "vault_data");
   await write("second");
   await changeBackups(ui);
   await ui.page.evaluate(`location.hash = "#/volumes/vault_data"`);

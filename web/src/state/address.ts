@@ -1,6 +1,6 @@
 // The page's own address, which is in the fragment: `#/services/web/logs`.
 
-import { Observable } from "./observable";
+import { Observable } from "../observable";
 
 function read(): string[] {
   try {
@@ -13,12 +13,12 @@ function read(): string[] {
 }
 
 /** The section, the object and the tab. */
-export const route = new Observable(read());
+export const address = new Observable(read());
 
 addEventListener("hashchange", () => {
   // A new link of `shoal ui` differs from the present address only in its fragment.
   if (location.hash.startsWith("#code=")) location.reload();
-  else route.set(read());
+  else address.set(read());
 });
 
 export const href = (...parts: string[]) => `#/${parts.map(encodeURIComponent).join("/")}`;

@@ -1,10 +1,10 @@
 // What a change has done to a spec, or would do to the tasks.
 
 import type { V1 } from "../api/client";
-import { bytes, counted, duration, printable, sentence } from "../format";
+import { bytes, counted, duration, printable } from "../format";
 import { useLoad } from "../state/load";
 import { DiffLine } from "../ui/code";
-import { Loaded, Note } from "../ui/layout";
+import { Loaded, Note, Warnings } from "../ui/layout";
 import { Prose, When } from "../ui/text";
 
 const SERVICES_MAX = 30;
@@ -13,12 +13,15 @@ const TASKS_MAX = 8;
 function changeLines({ Field, Old, New }: V1["Change"]): string[] {
   const name = Field.replace(/^TaskTemplate\.(ContainerSpec\.)?/, "")
     .replace(/^Shoal\.Routes\..*/, "Route")
-    .replace(/\.NanoCPUs$/, ".CPUs");
+    .replace(/^Shoal\.SecretEnv\./, "Secret of the variable ")
+    .replace(/^(Shoal|Resources)\./, "")
+    .replace(/\.NanoCPUs$/, ".CPUs")
+    .replace(/\.MemoryBytes$/, ".Memory");
   const text = (value: unknown) => {
     if (typeof value === "string") return value.replace(/(@sha256:\w{12})\w+$/, "$1");
     if (typeof value !== "number") return JSON.stringify(value);
     if (Field.endsWith(".NanoCPUs")) return value / 1e9;
-    if (name.endsWith("Bytes")) return bytes(value);
+    if (Field.endsWith("Bytes")) return bytes(value);
     const isNanos = /(Delay|Monitor|Window|Period|Interval|Timeout)$/.test(name);
     return isNanos ? `${value / 1e9} s` : value;
   };
@@ -49,9 +52,9 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
   const unlisted = plan.UnlistedTasks + Math.max(0, plan.Tasks.length - TASKS_MAX);
   const facts = [
     plan.Action !== "none" && plan.Action,
-    plan.ServingMin && `at least ${plan.ServingMin} serving throughout`,
-    plan.ServingMin === 0 && "at times none serves",
-    plan.WaitSeconds && `waits ${duration(1000 * plan.WaitSeconds)}`,
+    plan.ServingMin && `never fewer than ${counted(plan.ServingMin, "ready task")}`,
+    plan.ServingMin === 0 && "for a while, no task is ready",
+    plan.WaitSeconds && `takes at least ${duration(1000 * plan.WaitSeconds)}`,
     plan.StartsRun && "runs now",
   ];
   return (
@@ -69,11 +72,7 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
         ))}
         {unlisted > 0 && <li class="muted">and {counted(unlisted, "more task")}</li>}
       </ul>
-      {plan.Obstacle && (
-        <Note tone="warn">
-          <Prose text={sentence(plan.Obstacle)} />
-        </Note>
-      )}
+      <Warnings texts={[plan.Obstacle]} />
     </div>
   );
 }
@@ -86,11 +85,7 @@ export function Plan({ plan }: { plan: Planned }) {
   );
   return (
     <>
-      {plan.Warnings.map((text) => (
-        <Note tone="warn">
-          <Prose text={text} />
-        </Note>
-      ))}
+      <Warnings texts={plan.Warnings} />
       {plan.ExpiresAt && (
         <p>
           The preview is then removed with its data <When time={plan.ExpiresAt} />.
@@ -115,4 +110,21 @@ export function Plan({ plan }: { plan: Planned }) {
 /** Asks the leader for a plan, and again when `of` changes. */
 export function Preview({ of = "", load }: { of?: string; load(): Promise<Planned> }) {
   return <Loaded from={useLoad(of, load)}>{(plan) => <Plan plan={plan} />}</Loaded>;
+}
+
+/** What speaks against promoting a canary, if anything does. */
+export function PromotionWarning({ health }: { health?: V1["CanaryHealth"] | null }) {
+  if (health === "failing") {
+    return (
+      <Note tone="bad">
+        This canary is failing. If you promote it, all visitors get the failing version. Abort it
+        instead, unless you know that the cause is elsewhere.
+      </Note>
+    );
+  }
+  return (
+    health === "unproven" && (
+      <Note tone="warn">There is no evidence yet that this canary works.</Note>
+    )
+  );
 }
