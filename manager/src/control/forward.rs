@@ -31,6 +31,10 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The pause between two attempts while no new leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// Why a repeated request can't tell whether its first attempt took effect.
+const OVERTAKEN: &str = "the leader's answer was lost, and the object has changed since; inspect it, \
+                         and repeat the change if it is missing";
+
 /// The control API of this manager. Clones share it.
 #[derive(Clone)]
 pub struct ControlApi {
@@ -113,6 +117,10 @@ impl ControlApi {
                 Err(failure) => failure,
             };
             match failure.effect {
+                Effect::None if request.repeated && failure.error.code == ErrorCode::Conflict => {
+                    // The newer change that this attempt met may have been made on top of the earlier attempt.
+                    return Err(unknown(OVERTAKEN).error);
+                }
                 Effect::None => return Err(self.diagnosed(failure.error, request.repeated).await),
                 Effect::NoneYet => {}
                 Effect::Unknown => request.repeated = true,

@@ -156,6 +156,29 @@ async fn an_update_whose_answer_is_lost_is_made_once() {
     assert_eq!(world.service().await.service.spec_version, 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_update_that_took_effect_is_not_called_out_of_date_when_another_follows_it() {
+    let world = World::new();
+    world.create(spec("web")).await.unwrap();
+    let with_image = |image: &str| {
+        let mut changed = spec("web");
+        changed.task.container.image = image.to_owned();
+        changed
+    };
+    world.consensus.fail_next(unknown(), Applied::Yes);
+    let first = world.update(with_image("example/image:2"), false);
+    // The paused clock stands still while this runs, so it comes before the first one is repeated.
+    let second = async {
+        while world.service().await.service.spec_version < 2 {
+            tokio::task::yield_now().await;
+        }
+        world.update(with_image("example/image:3"), false).await.unwrap();
+    };
+    let (first, ()) = tokio::join!(first, second);
+    assert_eq!(first.unwrap_err().code, ErrorCode::OutcomeUnknown);
+    assert_eq!(world.service().await.service.spec_version, 3);
+}
+
 #[tokio::test]
 async fn a_rollback_whose_answer_is_lost_is_made_once() {
     let world = World::new();
