@@ -39,6 +39,9 @@ END
 chmod +x remote/ssh
 PATH=$PWD/remote:$PATH works docker -H ssh://me@far
 PATH=$PWD/remote:$PATH works shoal -H "ssh://me@far:22$socket"
+PATH=$PWD/remote:$PATH shoal -H "ssh://me@far:22$socket" doctor --report
+grep -q '^ok  *kernel' shoal-report-*.txt
+grep -q '^settings ' shoal-report-*.txt
 
 certificate() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$1" -out "$1.pem" "${@:2}"; }
 certificate ca -keyout ca.key

@@ -10,6 +10,10 @@ NAME.texts   for each of those, a line with its change, reason, meaning and comm
 import base64, hmac, json, pathlib, time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+# These are promised in docs/reference/stability.md.
+ALERT_FIELDS = {"change", "key", "kind", "severity", "subject", "since", "until", "reason", "quote", "meaning", "command"}
+SUBJECT_FIELDS = {"kind", "id", "name", "stack"}
+
 
 class Receiver(BaseHTTPRequestHandler):
     def do_POST(self):
@@ -24,8 +28,11 @@ class Receiver(BaseHTTPRequestHandler):
         with file("log").open("a") as log:
             log.write(f"{self.command} {id} {status} {self.headers['authorization']} {self.headers['x-title']} {body.decode()!r}\n")
         if status == 200 and body.startswith(b'{"type"'):
+            message = json.loads(body)
+            assert "timestamp" in message and {"cluster", "title"} <= message["data"].keys(), message
             with file("alerts").open("a") as log, file("texts").open("a") as texts:
-                for it in json.loads(body)["data"]["alerts"]:
+                for it in message["data"]["alerts"]:
+                    assert ALERT_FIELDS <= it.keys() and SUBJECT_FIELDS <= it["subject"].keys(), it
                     log.write(f"{it['change']} {it['kind']} {it['subject']['name']} {it['severity']} {id}\n")
                     texts.write("\t".join(it[field] for field in ("change", "reason", "meaning", "command")) + "\n")
         while file("hold").exists():
