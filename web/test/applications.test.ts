@@ -84,6 +84,16 @@ await test("an application is green only while visitors are served and its datab
   }
 });
 
+await test("failing requests count although the daemon reports no problem", () => {
+  const stateWith = (errors: number) => {
+    const counts = { Requests: [100], Errors: [errors], P95Ms: [1], Total: {} };
+    const Series = [{ Route: "shop.test", Service: "web", ...counts }];
+    const traffic = { Times: [0], StepSeconds: 60, Series } as unknown as V1["RouteTraffic"];
+    return applicationState(group({})[0]!, traffic).tone;
+  };
+  assert.deepEqual([1, 5, 25].map(stateWith), ["ok", "warn", "bad"]);
+});
+
 await test("the backup of an application is that of its worst volume", () => {
   const backedUp = { Policy: { Backup: {} }, LastBackup: {} };
   const proved = (BackupAt: string) => ({ ...backedUp, LastRehearsal: { BackupAt } });

@@ -73,7 +73,11 @@ function withCopies(policy: Policy, { count, every, size, failover }: CopyValues
   return { ...policy, Copies: { ...policy.Copies, ...settings } };
 }
 
-function copyFields({ Copies: copies, Snapshots: snapshots }: Policy) {
+function copyFields({
+  Policy: { Copies: copies, Snapshots: snapshots },
+  Layout,
+  SizeBytes,
+}: Volume) {
   const when = ({ count }: Record<string, string>) => count !== "0";
   const [everyMs, failoverMs] = [copies?.EveryMs ?? 60_000, copies?.FailoverWithinMs ?? 0];
   const sizeMiB = Math.ceil(Math.max(copies?.SizeBytes ?? 0, snapshots?.SizeBytes ?? 0) / 2 ** 20);
@@ -92,10 +96,11 @@ function copyFields({ Copies: copies, Snapshots: snapshots }: Policy) {
       when,
     },
     size: {
-      label: "Most data in the volume",
+      label: "Size: the most data that the volume will hold",
       initial: !sizeMiB ? "" : sizeMiB % 1024 ? `${sizeMiB}m` : `${sizeMiB / 1024}g`,
-      optional: true,
-      hint: "Such as `20g`. You can raise it later. Leave it empty only if the nodes keep their data on btrfs.",
+      // Only a volume that is on btrfs already shows that its node can do without one.
+      optional: Layout === "btrfs",
+      hint: `Such as \`20g\`.${SizeBytes ? ` It has ${bytes(SizeBytes)} now.` : ""} You can raise this later.`,
       when,
     },
     failover: {
@@ -113,7 +118,7 @@ export const setUpCopies = (volume: Volume): Action<keyof CopyValues> => ({
   object: `the standby copies of ${volume.Name}`,
   needs: toChangeVolume(volume),
   text: "If the volume's node dies, its task can go on with a copy on another node. Copies don't replace backups, because they repeat a mistake within seconds. The nodes need `btrfs-progs`.",
-  fields: copyFields(volume.Policy),
+  fields: copyFields(volume),
   command: ({ count, every, size, failover }) => [
     ...["volume", "update", `--copies=${count}`],
     every && `--copy-every=${spanFlag(Number(every))}`,

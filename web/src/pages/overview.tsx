@@ -19,13 +19,12 @@ import { Prose } from "../ui/text";
 function verdict({ Conditions }: V1["Status"], applications: State[] | undefined) {
   const problems = Conditions.filter(isProblem);
   if (outage.value) return state("idle", "unknown");
-  if (!problems.length) {
-    const unwell = applications?.filter((it) => it.tone === "bad" || it.tone === "warn");
-    if (!unwell?.length) return unwell && state("ok", "all is well");
-    return state("warn", `${counted(unwell.length, "application")} to look at`);
-  }
+  const unwell = applications?.filter((it) => it.tone === "bad" || it.tone === "warn");
   const isCritical = problems.some((it) => it.Severity === "critical");
-  return state(isCritical ? "bad" : "warn", counted(problems.length, "problem"));
+  const tone = isCritical || unwell?.some((it) => it.tone === "bad") ? "bad" : "warn";
+  if (problems.length) return state(tone, counted(problems.length, "problem"));
+  if (unwell?.length) return state(tone, `${counted(unwell.length, "application")} to look at`);
+  return unwell && state("ok", "all is well");
 }
 
 const upOf = ({ Ready, Total }: V1["Count"], noun: string) =>

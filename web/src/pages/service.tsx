@@ -13,9 +13,11 @@ import {
 } from "../actions/service";
 import { canWrite, toChange, v1, type V1 } from "../api/client";
 import type { Service, Task } from "../api/docker";
+import { bytes, sortedBy } from "../format";
 import { Automation, isAutomated } from "../parts/automation";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
+import { nodeLink, volumeLink } from "../parts/links";
 import { TaskLogs } from "../parts/logs";
 import { Explanation, Rollout } from "../parts/rollout";
 import { addresses } from "../parts/route-link";
@@ -29,6 +31,7 @@ import { TrafficCard } from "../parts/traffic";
 import { Usage } from "../parts/usage";
 import { Version } from "../parts/version";
 import { href } from "../state/address";
+import { volumesOf } from "../state/applications";
 import { cluster } from "../state/cluster";
 import { type Loading, useLoad } from "../state/load";
 import {
@@ -42,11 +45,14 @@ import {
   tasksOf,
   taskState,
 } from "../state/objects";
-import { isOfRelease, useProgress, withCanary } from "../state/progress";
+import { isOfRelease, isUnfinished, useProgress, withCanary } from "../state/progress";
 import { releaseMarks } from "../state/releases";
 import { type Route, servingState, useRoutes, useTraffic } from "../state/routes";
+import { volumeState } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Card, Loaded, Missing, Note, Page, Tabs, Warnings } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Badge, When } from "../ui/text";
 
 export const Services = () => (
   <Page title="Services">
@@ -75,6 +81,7 @@ function Details({ service }: { service: Service }) {
   const history = useLoad(service.ID, loadHistory, { on: [service.Version.Index] });
   const [routes, traffic] = [useRoutes(), useTraffic({ service: name }).data];
   const own = routes.data?.filter((it) => it.ServiceID === service.ID) ?? [];
+  const previous = history.data?.at(-2);
   const routeCard = <RouteCard services={[service]} {...{ routes, traffic }} />;
   return (
     <Page
@@ -92,6 +99,9 @@ function Details({ service }: { service: Service }) {
           {service.Spec.Mode.Replicated && <Do action={scale(service)} />}
           {!scheduleOf(service) && <Do action={restart(service)} />}
           <Do action={setImage(service)} />
+          {previous && !isUnfinished(service) && (
+            <Do action={rollBack(service, previous.Version)} text="Roll back" />
+          )}
           <Do action={removeService(service)} />
         </>
       }
@@ -170,11 +180,29 @@ function Overview({ service, progress, history, routeCard }: OverviewProps) {
         stateOf={stateOf}
         action={Mode.Replicated && <Do action={rebalance(service)} />}
       />
+      <VolumeCard volumes={volumesOf(service)} />
       {isAutomated(service) && <Automation service={service} />}
       <Usage of={{ service: Name }} marks={marks} limits={TaskTemplate.Resources?.Limits} />
     </>
   );
 }
+
+const VolumeCard = ({ volumes }: { volumes: V1["Volume"][] }) =>
+  volumes.length > 0 && (
+    <Card title="Volumes">
+      <Table
+        rows={sortedBy(volumes, (it) => it.Name)}
+        keyOf={(it) => it.ID}
+        columns={[
+          { title: "Name", cell: volumeLink },
+          { title: "State", cell: (it) => <Badge {...volumeState(it)} /> },
+          { title: "Node", cell: (it) => nodeLink(it.NodeID) },
+          { title: "Size", class: "number", cell: (it) => it.SizeBytes && bytes(it.SizeBytes) },
+          { title: "Last backup", cell: (it) => it.LastBackup && <When time={it.LastBackup.At} /> },
+        ]}
+      />
+    </Card>
+  );
 
 function Moves({ service }: { service: Service }) {
   const { Requested, Moving, Failure } = service.Shoal?.Rebalance ?? {};

@@ -5,14 +5,19 @@ import type { V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { counted, latency, number, printable, sentence } from "../format";
 import { href } from "../state/address";
-import { type Application, type Proof, weakestBackup } from "../state/applications";
+import { type Application, type Proof, trafficOf, weakestBackup } from "../state/applications";
 import { imageOf, SEVERITY_TONES, type State, type Tone } from "../state/objects";
 import { shortCommit } from "../state/releases";
-import { sumTraffic } from "../state/routes";
+import { recentErrors } from "../state/routes";
 import { Icon } from "../ui/icon";
+import { lazy } from "../ui/lazy";
 import { Sparkline } from "../ui/sparkline";
 import { Badge, Prose, When } from "../ui/text";
+import { volumeLink } from "./links";
 import { addresses, ErrorShare } from "./route-link";
+
+// It brings the actions of stacks with it.
+const CanarySummary = lazy(() => import("./stack-deployment"), "CanarySummary");
 
 interface Props {
   app: Application;
@@ -34,6 +39,8 @@ export function ApplicationCard({ app, state, traffic }: Props) {
         <Badge {...state} />
       </header>
       <p class="addresses">{addresses(app, 3) || <span class="muted">No public address</span>}</p>
+      <FailingRequests app={app} traffic={traffic} />
+      {summary?.Canary && !summary.Current.RolledBack && <CanarySummary stack={name} />}
       {problem && (
         <p class={`trouble ${SEVERITY_TONES[problem.Severity]}`}>
           <Prose text={sentence(problem.Reason)} />
@@ -63,9 +70,25 @@ const Fact = ({ name, children }: { name: string; children: Children }) => (
   </div>
 );
 
+/** What visitors meet now comes before the problems, which may be old and have another cause. */
+function FailingRequests({ app, traffic }: Omit<Props, "state">) {
+  const sum = trafficOf(app, traffic);
+  const errors = recentErrors(sum);
+  const tab = (name: string) => href(`${app.kind}s`, app.name, name);
+  return (
+    errors && (
+      <p class={`trouble ${errors.tone}`}>
+        In the last two minutes, {number(sum.recent.errors)} of{" "}
+        {counted(sum.recent.requests, "request")} have failed. Read{" "}
+        <a href={tab("logs")}>the log</a>, or go back to{" "}
+        <a href={tab(app.kind === "stack" ? "releases" : "versions")}>an earlier version</a>.
+      </p>
+    )
+  );
+}
+
 function Requests({ app, traffic }: Omit<Props, "state">) {
-  const names = new Set(app.services.map((it) => it.Spec.Name));
-  const sum = sumTraffic(traffic, (it) => names.has(it.Service));
+  const sum = trafficOf(app, traffic);
   if (!sum.requests) {
     return (
       <p class="requests muted">
@@ -169,7 +192,7 @@ function Backup({ app }: { app: Application }) {
       </p>
       <p class="muted details">
         <span>
-          <a href={href("volumes", volume.ID)}>{volume.Name}</a>
+          {volumeLink(volume)}
           {among > 1 && `, the worst of ${among} volumes`}
         </span>
         {volume.LastBackup && (

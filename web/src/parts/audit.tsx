@@ -30,6 +30,13 @@ const TONES = {
   refused: "bad",
 } satisfies Record<V1["AuditOutcome"], Tone>;
 
+/** The codes of errors that don't speak for themselves. */
+const REASONS: Record<string, string> = {
+  failed_precondition: "It was not possible at that time",
+  invalid_argument: "The request was not valid",
+  out_of_date: "Somebody else had just changed it",
+};
+
 /** The records of everybody, or of `user`. */
 export function AuditRecords({ user }: { user?: string }) {
   const [shown, setShown] = useState<keyof typeof SHOWN>("All");
@@ -87,7 +94,9 @@ const what = (record: AuditRecord) => (
 
 const outcome = ({ Outcome, Reason }: AuditRecord) => (
   <>
-    <Badge {...state(TONES[Outcome], Outcome === "ok" ? "done" : Outcome)} />
-    {Reason && <p class="muted">{printable(Reason).replaceAll("_", " ")}</p>}
+    <Badge {...state(TONES[Outcome], Outcome === "ok" ? "accepted" : Outcome)} />
+    {Reason && (
+      <p class="muted">{REASONS[Reason] ?? sentence(printable(Reason).replaceAll("_", " "))}</p>
+    )}
   </>
 );

@@ -4,8 +4,11 @@ import { useState } from "preact/hooks";
 import { ANY_DEPLOYER, canWrite, hasRole, may, toChange, type V1 } from "../api/client";
 import { counted, number, sentence } from "../format";
 import { address, href } from "../state/address";
+import { volumesOf } from "../state/applications";
+import { cluster } from "../state/cluster";
 import { SEVERITY_TONES } from "../state/objects";
 import { isProblem, isStale, status } from "../state/status";
+import { hasLocalData, lacksData } from "../state/volumes";
 import { Icon } from "../ui/icon";
 import { lazy } from "../ui/lazy";
 import { Command, Prose, When } from "../ui/text";
@@ -30,6 +33,10 @@ function clusterPage(kind: string) {
 /** Where to look at a condition, as the text and the address of a link. */
 function details({ Kind, Subject }: Condition): [text: string, address: string] {
   const { ID, Name } = Subject;
+  // A service that waits for its data is helped on the page of that volume.
+  const service = cluster.value.service.get(ID);
+  const lost = service && volumesOf(service).filter(hasLocalData).find(lacksData);
+  if (lost) return ["Get its data back", href("volumes", lost.ID)];
   switch (Subject.Kind) {
     case "cluster":
       return [`Open ${sentence(clusterPage(Kind))}`, href(clusterPage(Kind))];
@@ -85,6 +92,7 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
 
 function Row({ condition }: { condition: Condition }) {
   const { Kind, Severity, Since, Reason, Quote, Meaning } = condition;
+  cluster.use();
   const [text, to] = details(condition);
   const isHere = href(...address.use()) === to;
   return (

@@ -1,5 +1,6 @@
 // Links to the pages of objects.
 
+import type { V1 } from "../api/client";
 import type { Service, Task } from "../api/docker";
 import { href } from "../state/address";
 import { allServices, nodeName, taskName } from "../state/objects";
@@ -13,6 +14,10 @@ export const nodeLink = (id: string | undefined) =>
   id && <Link to="nodes" name={id} text={nodeName(id)} />;
 
 export const serviceLink = (service: Service) => <Link to="services" name={service.Spec.Name} />;
+
+export const volumeLink = ({ ID, Name }: V1["Volume"]) => (
+  <Link to="volumes" name={ID} text={Name} />
+);
 
 export const taskLink = (task: Task) => <Link to="tasks" name={task.ID} text={taskName(task)} />;
 

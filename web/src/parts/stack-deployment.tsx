@@ -1,10 +1,12 @@
 // The deployment of a stack while it runs, while its canary waits for a decision, and after it has failed.
 
 import { abortStack, promoteStack, rollBackStack } from "../actions/stack";
-import type { V1 } from "../api/client";
+import { canWrite, toChange, type V1 } from "../api/client";
 import { counted, sentence } from "../format";
+import { useLoad } from "../state/load";
 import { state } from "../state/objects";
 import { canariesOf, canaryHealth, isDeploying, releaseState } from "../state/releases";
+import { readStack } from "../state/stacks";
 import { Do } from "../ui/action";
 import { Card, Note } from "../ui/layout";
 import { Table } from "../ui/table";
@@ -71,7 +73,7 @@ export function StackDeployment({ stack, status }: Props) {
         {current.RolledBack && (
           <p>
             <Prose text={cause ? `\`${cause}\` failed.` : "Somebody aborted this deployment."} />{" "}
-            Services that it had not reached yet are unchanged.
+            Services that it had not reached yet keep their tasks.
           </p>
         )}
         {status.Error && (
@@ -114,22 +116,44 @@ function Members({ members }: { members: Member[] }) {
   );
 }
 
-function CanaryCard({ stack, status, canary }: Props & { canary: V1["StackCanary"] }) {
-  const [tried, health] = [canariesOf(status), canaryHealth(status)];
+/** The main button takes a failing canary back, and promotes only one that has proved itself. */
+function CanaryButtons({ stack, status }: Props) {
+  const health = canaryHealth(status);
   const promote = { ...promoteStack(stack), danger: health === "failing" };
-  const aside = (
+  return (
     <>
-      {canary.Ready && <Do action={promote} primary={health === "well"} />}
+      {status.Canary?.Ready && <Do action={promote} primary={health === "well"} />}
       <Do action={abortStack(stack)} primary={health === "failing"} />
     </>
   );
+}
+
+/** For the card of an application. The list of stacks does not say how a canary does. */
+export function CanarySummary({ stack }: { stack: string }) {
+  const status = useLoad(stack, () => readStack(stack), { everyMs: 5000 }).data;
+  return (
+    status?.Canary && (
+      <>
+        <CanaryAdvice health={canaryHealth(status)} />
+        {canWrite(toChange(stack)) && (
+          <div class="row">
+            <CanaryButtons stack={stack} status={status} />
+          </div>
+        )}
+      </>
+    )
+  );
+}
+
+function CanaryCard({ stack, status, canary }: Props & { canary: V1["StackCanary"] }) {
+  const tried = canariesOf(status);
   const rows = tried.flatMap(({ Name, Progress }) =>
     Progress!.Versions.map((it) => ({ service: Name, ...it })),
   );
   return (
-    <Card title="Canary" aside={aside}>
+    <Card title="Canary" aside={<CanaryButtons stack={stack} status={status} />}>
       <div class="body flow">
-        <CanaryAdvice health={health} />
+        <CanaryAdvice health={canaryHealth(status)} />
         <p>
           Version {status.Versions.at(-1)?.Version} of the stack is tried on {canary.Percent}% of
           the requests.

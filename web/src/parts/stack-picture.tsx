@@ -24,7 +24,7 @@ import { volumeState } from "../state/volumes";
 import { Icon, type IconName } from "../ui/icon";
 import { Card, ShowMore } from "../ui/layout";
 import { Badge } from "../ui/text";
-import { Link, serviceLink } from "./links";
+import { Link, serviceLink, volumeLink } from "./links";
 import { RouteLink } from "./route-link";
 
 const FIRST_SERVICES = 40;
@@ -58,7 +58,7 @@ export function StackPicture({ stack, services, members, traffic, ...props }: Pr
   const [pointed, setPointed] = useState<number>();
   const routes = groupBy(props.routes, (it) => it.ServiceID);
   const volumes = sortedBy(cluster.use().volume.values(), (it) => it.Name);
-  const volumesOf = volumeFinder(volumes);
+  const mountedBy = volumeFinder(volumes);
   const byName = new Map(services.map((it) => [nameOf(it), it]));
   const declared = new Map(members.map((it) => [it.Name, it.DependsOn ?? []]));
   const healths = new Map(members.map((it) => [it.Name, it.Progress?.CanaryHealth]));
@@ -74,14 +74,14 @@ export function StackPicture({ stack, services, members, traffic, ...props }: Pr
     isPublic(it) ||
     needed.has(nameOf(it)) ||
     !!dependencies.get(nameOf(it))?.length ||
-    volumesOf(it).length > 0;
+    mountedBy(it).length > 0;
   const shown = arrange(dependencies)
     .slice(0, limit)
     .map((name) => byName.get(name)!);
   const unconnected = shown.filter((it) => !isConnected(it));
   const loose = unconnected.length > LOOSE_ROWS_MAX ? unconnected : [];
   const rows = [...shown.filter(isConnected), ...(loose.length ? [] : unconnected)];
-  const used = new Set(services.flatMap(volumesOf));
+  const used = new Set(services.flatMap(mountedBy));
   const unused = volumes.filter((it) => it.Stack === stack && !used.has(it));
   const lines = linesBetween(rows.map(nameOf), dependencies);
   const lanes = Math.max(0, ...lines.map((it) => it.lane + 1));
@@ -100,7 +100,7 @@ export function StackPicture({ stack, services, members, traffic, ...props }: Pr
                 needs={dependencies.get(nameOf(service))}
               />
               <Addresses {...{ service, traffic }} routes={routes.get(service.ID) ?? []} />
-              <Volumes class="stored" volumes={[...new Set(volumesOf(service))]} />
+              <Volumes class="stored" volumes={[...new Set(mountedBy(service))]} />
             </li>
           ))}
         </ul>
@@ -237,12 +237,7 @@ function Addresses(props: { service: Service; traffic?: Traffic; routes: Route[]
 function Volumes({ volumes, class: kind }: { volumes: Volume[]; class?: string }) {
   const sorted = volumes.toSorted((a, b) => urgency(volumeState(a)) - urgency(volumeState(b)));
   const boxes = sorted.map((volume) => (
-    <Box
-      key={volume.ID}
-      icon="volumes"
-      name={<Link to="volumes" name={volume.ID} text={volume.Name} />}
-      state={volumeState(volume)}
-    >
+    <Box key={volume.ID} icon="volumes" name={volumeLink(volume)} state={volumeState(volume)}>
       {!!volume.SizeBytes && `${bytes(volume.SizeBytes)} `}on {nodeName(volume.NodeID)}
     </Box>
   ));

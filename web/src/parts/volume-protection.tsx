@@ -137,7 +137,7 @@ export function CopiesCard({ volume }: { volume: Volume }) {
           facts={{
             Copies: copyLines(volume),
             "Changes are sent": period(policy.EveryMs, "Every minute"),
-            "Most data": !!policy.SizeBytes && bytes(policy.SizeBytes),
+            "Size limit": !!policy.SizeBytes && bytes(policy.SizeBytes),
             Bandwidth: !!policy.BytesPerSecond && `At most ${bytes(policy.BytesPerSecond)}/s`,
             Failover: policy.FailoverWithinMs
               ? [

@@ -6,7 +6,7 @@ import { cluster, groupBy } from "./cluster";
 import type { Loading } from "./load";
 import { isJob, serviceState, stackOf, state, type State, type Tone, urgency } from "./objects";
 import { isDeploying } from "./releases";
-import { type Route, routeState, useRoutes, useTraffic } from "./routes";
+import { type Route, routeState, sumTraffic, unlessErrors, useRoutes, useTraffic } from "./routes";
 import { isProblem, status } from "./status";
 import { hasLocalData } from "./volumes";
 
@@ -38,13 +38,13 @@ const AT_THE_ENTRANCE = ["route_ports_closed", "floating_address_failing", "dns_
 
 /** Its cost grows with the number of objects, and not with their product. */
 export function applications(from: Sources): Application[] {
-  const volumesOf = volumeFinder([...from.volumes]);
+  const mountedBy = volumeFinder([...from.volumes]);
   const problemsOf = problemFinder(from.conditions);
   const routesByService = groupBy(from.routes, (it) => it.ServiceID);
   const summaries = new Map(from.stacks.map((it) => [it.Name, it]));
   const application = (kind: Application["kind"], name: string, services: Service[]) => {
     const routes = services.flatMap((it) => routesByService.get(it.ID) ?? []);
-    const volumes = [...new Set(services.flatMap(volumesOf))];
+    const volumes = [...new Set(services.flatMap(mountedBy))];
     const problems = problemsOf([...services, ...volumes], routes);
     const summary = kind === "stack" ? summaries.get(name) : undefined;
     return { kind, name, services, routes, volumes, problems, summary };
@@ -81,6 +81,11 @@ export function volumeFinder(volumes: V1["Volume"][]) {
   };
 }
 
+/** The volumes of one service. */
+export const volumesOf = (service: Service) => [
+  ...new Set(volumeFinder([...cluster.value.volume.values()])(service)),
+];
+
 function problemFinder(conditions: Condition[]) {
   const problems = conditions.filter(isProblem);
   const rank = new Map(problems.map((it, index) => [it, index]));
@@ -102,7 +107,16 @@ function problemFinder(conditions: Condition[]) {
  * What a visitor would say of the application. It is green only if its routes serve, its services
  * run, and nothing is reported about it. `traffic` is an answer of `useTraffic`.
  */
-export function applicationState(app: Application, traffic?: V1["RouteTraffic"]): State {
+export const applicationState = (app: Application, traffic?: V1["RouteTraffic"]) =>
+  unlessErrors(reportedState(app, traffic), trafficOf(app, traffic));
+
+/** The requests of all its services together. */
+export function trafficOf({ services }: Application, traffic?: V1["RouteTraffic"]) {
+  const names = new Set(services.map((it) => it.Spec.Name));
+  return sumTraffic(traffic, (it) => names.has(it.Service));
+}
+
+function reportedState(app: Application, traffic?: V1["RouteTraffic"]): State {
   if (app.summary?.Removing) return state("idle", "being removed");
   const servers = app.services.filter((it) => !isJob(it));
   const wanted = servers.filter(isWanted);
@@ -110,11 +124,14 @@ export function applicationState(app: Application, traffic?: V1["RouteTraffic"])
   if (servers.length && !wanted.length && !activity) return state("idle", "stopped");
   // The routes of a new application have no tasks until it has started.
   const isNew = app.summary?.Current.Version === 1 && isDeploying(app.summary.Current);
-  const routes = isNew ? [] : app.routes.map((it) => toneOf(it, traffic));
+  const routes = isNew ? [] : app.routes.map(toneOf);
   const outage = outageOf(app, wanted, routes);
   if (outage) return state("bad", outage);
 
-  if (routes.includes("warn") || (app.problems.length && wanted.some(lacksReplicas))) {
+  const isImpaired = app.routes.some((it) =>
+    ["warn", "bad"].includes(routeState(it, traffic).tone),
+  );
+  if ((isImpaired && !isNew) || (app.problems.length && wanted.some(lacksReplicas))) {
     return state("warn", "degraded");
   }
   if (app.problems.length) return state("warn", "needs a look");
@@ -164,8 +181,7 @@ const lacksReplicas = ({ ServiceStatus: counts }: Service) =>
   !!counts && counts.RunningTasks < counts.DesiredTasks;
 
 /** What a route does for visitors. The service of one that is `stopped` was scaled to zero. */
-const toneOf = (route: Route, traffic?: V1["RouteTraffic"]) =>
-  route.State === "stopped" ? "stopped" : routeState(route, traffic).tone;
+const toneOf = (route: Route) => (route.State === "stopped" ? "stopped" : routeState(route).tone);
 
 function outageOf({ problems }: Application, wanted: Service[], routes: (Tone | "stopped")[]) {
   const critical = problems.filter((it) => it.Severity === "critical");

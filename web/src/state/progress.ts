@@ -39,6 +39,6 @@ export function isOfRelease({ UpdateStatus, Spec }: Service, task: Task) {
 
 /** Only the service's progress tells a canary from a paused update, and how it does. */
 export function withCanary(known: State, health?: V1["CanaryHealth"] | null) {
-  if (health === "failing" && known.tone !== "bad") return state("bad", "canary failing");
+  if (health === "failing") return state("bad", "canary failing");
   return health && known.tone === "busy" ? state("busy", "trying a canary") : known;
 }

@@ -3,13 +3,15 @@
 import { v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { SAMPLE_MS, useLoad } from "./load";
-import { serviceState, state, type State, type Tone } from "./objects";
+import { serviceState, state, type State, type Tone, urgency } from "./objects";
 
 const ROUTES_EVERY_MS = 5000;
 /** The requests of this time count for the present state of a route. */
 const RECENT_SECONDS = 120;
 /** From this share of errors on, the page draws attention to them. */
 export const NOTABLE_ERROR_SHARE = 0.05;
+/** From this share and this number on, they are red. */
+const GRAVE_ERRORS = { share: 0.25, count: 10 };
 
 export type Route = V1["RouteStatus"];
 
@@ -87,10 +89,18 @@ const ROUTE_TONES = {
   closed: "bad",
 } satisfies Record<V1["RouteState"], Tone>;
 
-/** The daemon ignores the errors of a single path or client. They still turn a badge amber. */
-function unlessErrors(known: State, { recent }: Traffic) {
-  const hasErrors = errorShare(recent) >= NOTABLE_ERROR_SHARE;
-  return ["ok", "busy"].includes(known.tone) && hasErrors ? state("warn", "recent errors") : known;
+/** What the requests of the last two minutes say, if many of them have failed. */
+export function recentErrors({ recent }: Traffic): State | undefined {
+  const share = errorShare(recent);
+  const areMany = share >= GRAVE_ERRORS.share && recent.errors >= GRAVE_ERRORS.count;
+  if (areMany) return state("bad", "many recent errors");
+  return share >= NOTABLE_ERROR_SHARE ? state("warn", "recent errors") : undefined;
+}
+
+/** The daemon raises no problem for the errors of a single path or client. The page still shows them. */
+export function unlessErrors(known: State, traffic: Traffic) {
+  const errors = known.tone !== "idle" && recentErrors(traffic);
+  return errors && urgency(errors) < urgency(known) ? errors : known;
 }
 
 /** What a visitor of the route meets. `traffic` is an answer of `useTraffic`. */

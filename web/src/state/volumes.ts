@@ -1,6 +1,7 @@
 // The names, states and settings of volumes in words, the same on every page.
 
 import type { V1 } from "../api/client";
+import { cluster } from "./cluster";
 import { nodeName, state, type State, trouble } from "./objects";
 
 type Volume = V1["Volume"];
@@ -12,8 +13,15 @@ export type Backups = Pick<Volume, "RunningBackup" | "LastBackup" | "FailedBacku
 export const hasLocalData = ({ Shared, Driver, Options }: Volume) =>
   !Shared && ["", "local"].includes(Driver) && !Options.device;
 
-/** Whether the volume's node has stopped answering. A volume from the watch does not say. */
-export const isHolderLost = ({ NodeState }: Volume) => !!NodeState && NodeState !== "ready";
+/** A volume from the watch does not say how its node is, but the watch has the node too. */
+function holderState({ NodeState, NodeID }: Volume) {
+  const node = cluster.value.node.get(NodeID);
+  // A node is silent for a moment after each election, so only `down` counts.
+  return NodeState ?? (!node ? "removed" : node.Status.State === "down" ? "down" : "ready");
+}
+
+/** Whether the volume's node has stopped answering. */
+export const isHolderLost = (volume: Volume) => holderState(volume) !== "ready";
 
 /** Whether the tasks can't get the data, and wait for a failover, a restore or a reset. */
 export const lacksData = (volume: Volume) => isHolderLost(volume) || volume.AwaitsData;
@@ -32,7 +40,7 @@ const DOING = {
 export function volumeState(volume: Volume): State {
   const { ID, NodeState, Operation, Problem, UsedBy } = volume;
   if (Operation) return state("busy", DOING[Operation.Kind]);
-  if (isHolderLost(volume)) return state("bad", `node ${NodeState}`);
+  if (isHolderLost(volume)) return state("bad", `node ${holderState(volume)}`);
   if (volume.AwaitsData) return state("bad", "no data");
   if (volume.InDoubt) return state("warn", "in doubt");
   if (Problem) return trouble(ID) ?? state("warn", "has a problem");

@@ -47,7 +47,7 @@ async function setUpCopies(ui: Dashboard) {
   await ui.follow("till_data");
   const dialog = await ui.ask("Set up the standby copies of till_data");
   await dialog.getByLabel("Send the changes").selectOption("Every 1 s");
-  await dialog.getByLabel("Most data in the volume").fill("16m");
+  await dialog.getByLabel("Size").fill("16m");
   // The warning is the leader's.
   await dialog
     .getByLabel("Fail over without asking")
@@ -69,6 +69,11 @@ export async function failover(ui: Dashboard) {
   const lost = await inspect(".Node");
   await kill(lost);
   await see(ui.page, `The data is on ${lost}, which does not answer`);
+  await ui.visit("Stacks", "till");
+  await see(ui.card("Services").locator(".stored .badge.bad"), "Node down");
+  await see(ui.card("Conditions"), "Get its data back");
+  await ui.judge("stack-lost");
+  await ui.follow("Get its data back");
   await ui.judge("volume-lost");
   const dialog = await ui.ask("Fail over till_data");
   await see(dialog, "loses everything that was written since then");

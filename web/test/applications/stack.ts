@@ -126,6 +126,13 @@ async function canary(ui: Dashboard) {
   await ui.judge("stack-canary");
   await see(await ui.ask(`Promote the canary of ${STACK}`), "all visitors get the failing version");
   await ui.page.keyboard.press("Escape");
+  await ui.visit("Overview");
+  const summary = ui.card(`Application ${STACK}`);
+  await see(summary, /\d+ of \d+ requests have failed/);
+  await eventually(["Abort"], () => summary.locator("button.primary").allInnerTexts());
+  await ui.judge("overview-canary");
+  await ui.follow(STACK);
+  await card.waitFor();
   await ui.act(`Abort the deployment of ${STACK}`, `stack abort ${STACK}`);
   await see(ui.card("Deployment"), /^Rolled back$/);
   assert.deepEqual(await visit(HOST, "/cgi-bin/order", 4), [200, 200, 200, 200]);

@@ -163,7 +163,7 @@ async function audit(ui: Dashboard) {
   await ui.judge("audit");
   await ui.page.getByLabel("Object", { exact: true }).fill("dana");
   await eventually(0, () => ui.row("team-ci").count());
-  await see(ui.row("Invite user").first(), "Done");
+  await see(ui.row("Invite user").first(), "Accepted");
 }
 
 export async function team(ui: Dashboard) {
