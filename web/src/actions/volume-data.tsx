@@ -190,7 +190,7 @@ export const failOver = (volume: Volume): Action<string> => ({
   needs: toReplace(volume),
   text: isHolderLost(volume)
     ? `A standby copy becomes the volume. If ${nodeName(volume.NodeID)} will be back soon, waiting for it loses nothing.`
-    : `${nodeName(volume.NodeID)} still answers. A failover is refused as long as that node has the data, because moving the volume loses nothing.`,
+    : "A standby copy becomes the volume.",
   danger: true,
   fields: { node: nodeField(wholeCopies(volume).map((it) => it.NodeID)), ...confirmations(volume) },
   command: (values) => ["volume", "failover", ...placeFlags(values), argument(volume)],

@@ -215,7 +215,9 @@ function About({ volume }: { volume: Volume }) {
             !ended.Error && (
               <>
                 <When time={ended.At} />
-                {ended.StoppedMs > 0 && `, with a stop of ${latency(ended.StoppedMs)}`}
+                {ended.StoppedMs > 0 &&
+                  ended.Kind !== "failover" &&
+                  `, with a stop of ${latency(ended.StoppedMs)}`}
               </>
             ),
           ID: code(volume.ID),

@@ -2,13 +2,13 @@
 
 import { endBackups, setUpBackups } from "../actions/backup-settings";
 import { checkRepository, giveUp, rehearse, toChangeVolume } from "../actions/volume";
-import { DOUBTS, failOver, restore } from "../actions/volume-data";
+import { DOUBTS, restore } from "../actions/volume-data";
 import { setUpCopies } from "../actions/volume-policy";
 import { canWrite, v1, type V1 } from "../api/client";
 import { bytes, latency, moment } from "../format";
 import { useLoad } from "../state/load";
 import { state } from "../state/objects";
-import { lacksData, snapshotId, spanText, wholeCopies } from "../state/volumes";
+import { snapshotId, spanText } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Card, Empty, Facts, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
@@ -122,16 +122,8 @@ export function copyLines({ Copies, Policy }: Volume, brief = false) {
 
 export function CopiesCard({ volume }: { volume: Volume }) {
   const policy = volume.Policy.Copies;
-  // Once the node is lost, this is the main button of the page.
-  const offersFailover = !lacksData(volume) && wholeCopies(volume).length > 0;
-  const aside = (
-    <>
-      {offersFailover && <Do action={failOver(volume)} />}
-      <Do action={setUpCopies(volume)} />
-    </>
-  );
   return (
-    <Card title="Standby copies" aside={aside}>
+    <Card title="Standby copies" aside={<Do action={setUpCopies(volume)} />}>
       {policy ? (
         <Facts
           facts={{
