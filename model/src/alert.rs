@@ -27,7 +27,7 @@ pub struct ReceiverSpec {
     /// Signs the requests. Empty in lists.
     pub key: Redacted<Vec<u8>>,
     pub form: Form,
-    /// What messages call this cluster. `None`: the beginning of its id.
+    /// What messages call this cluster. `None`: "Shoal" in titles, and the beginning of its id in fields for programs.
     pub cluster: Option<String>,
     /// Conditions below this severity are not sent.
     pub severity: Severity,

@@ -374,7 +374,7 @@ impl std::fmt::Display for StayReason {
             Self::HasData => f.write_str("it has data, so it never goes back by itself"),
             Self::AfterJob(job) => write!(
                 f,
-                "the job `{job}` has completed, and the old version may not work with what it has changed"
+                "it has not failed itself, and its previous version may not work with what the job `{job}` has changed"
             ),
             Self::IsNew => f.write_str("it is new, so it has no earlier version"),
             Self::IsJob => f.write_str("a rollback never runs a job again"),

@@ -132,16 +132,19 @@ impl std::iter::Sum for Counts {
     }
 }
 
-/// `the new version failed 9 of 9 requests and the old one 0 of 11`, and the same for the probes if there were any.
+/// `the new version failed 9 of 9 requests, while the old one failed 0 of 11`, and the same for the probes if there were any.
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |counts: &Counts| format!("{} of {}", counts.failed, counts.ended());
         let Versions { old, new } = self.visitors.map(shown);
-        write!(f, "the new version failed {new} requests and the old one {old}")?;
+        write!(f, "the new version failed {new} requests, while the old one failed {old}")?;
         if self.probes.new.ended() == 0 {
             return Ok(());
         }
         let Versions { old, new } = self.probes.map(shown);
-        write!(f, " (of the proxies' own requests, {new} and {old})")
+        write!(
+            f,
+            " (of Shoal's own test requests, the new one failed {new}, and the old one {old})"
+        )
     }
 }

@@ -266,10 +266,9 @@ fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<
     let cause = match why {
         StayReason::IsJob | StayReason::WasChanged => return None,
         StayReason::Refused(_) => Cause::Quoted(why.to_string()),
-        StayReason::AfterJob(job) => Cause::Own(format!(
-            "it has not failed itself, and its previous version may not work with what the job `{job}` has changed"
-        )),
-        StayReason::HasData | StayReason::IsNew => Cause::Own(why.to_string()),
+        StayReason::HasData | StayReason::AfterJob(_) | StayReason::IsNew => {
+            Cause::Own(why.to_string())
+        }
     };
     let reason = format!(
         "service `{}` keeps version {} of stack `{}`, although that deployment was rolled back",

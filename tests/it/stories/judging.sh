@@ -45,7 +45,7 @@ end_visits
 
 # One client that hammers one broken URL takes nothing back, but the user is told.
 begin_visits manager1 /cgi-bin/bug
-has 'The new version stays' shoal svc update --env-add V=buggy shop
+has 'It was not rolled back' shoal svc update --env-add V=buggy shop
 end_visits
 is buggy visit manager1 /
 lacks 'of its requests' status

@@ -72,7 +72,7 @@ going_back() {
     MIGRATION=2 PASSWORD=new fail bad
     says 'A database keeps the password'
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    says 'the job `shop_migrate` has completed, and the old version may not work'
+    says 'may not work with what the job `shop_migrate` has changed'
     is 'V=1 V=bad V=bad V=1' versions
     # The database keeps the new password, so the old one would be of no use.
     soon is new within shop_web cat /run/secrets/password

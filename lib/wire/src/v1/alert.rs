@@ -61,7 +61,7 @@ objects! {
         name: Option<String>,
         /// The default follows from the URL, and is otherwise `webhook`.
         r#type: Option<ReceiverType>,
-        /// What messages call this cluster. The default is the beginning of its id.
+        /// What messages call this cluster. The default is Shoal in titles, and the beginning of its id in fields for programs.
         cluster: Option<String>,
         /// Conditions below it are not sent. The default is `warning`.
         severity: Option<Severity>,

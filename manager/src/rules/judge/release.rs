@@ -88,8 +88,8 @@ pub(crate) fn unconfirmed_failures(service: &Service) -> Option<String> {
     let score = status.score.filter(|score| goes_on && is_clearly_worse(score.visitors, false))?;
     let name = &service.spec.name;
     Some(format!(
-        "service `{name}`: {score}. The new version stays, because without its worst client, path or \
-         ingress node it does not clearly fail most requests; `shoal svc rollback {name}` takes it back"
+        "service `{name}`: {score}. It was not rolled back, because too few requests have failed, or \
+         only those of one visitor, one path or one ingress node. To go back, run `shoal svc rollback {name}`"
     ))
 }
 
