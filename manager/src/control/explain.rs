@@ -9,7 +9,6 @@ use crate::rules::task::serves;
 use crate::rules::volumes::{failover, stranded};
 use crate::rules::{Failure, platforms, progress};
 use crate::store::{State, slot_of};
-use shoal_model::condition::{ConditionKind, Subject};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::service::UpdateState;
@@ -117,16 +116,6 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
         .or_else(|| explain_update(state, service, &tasks, placement.as_ref(), &crashes, now));
     if let Some(update) = update {
         summary = format!("{summary}\n{update}");
-    }
-    // Tasks that run and are ready can still answer with errors.
-    if let Some(failing) =
-        state.condition(ConditionKind::RouteFailing, Subject::Service(service.id))
-    {
-        summary = format!(
-            "{summary}\n{}\n  to fix: find the cause with `{}`",
-            failing.reason(),
-            failing.command
-        );
     }
     for note in service.automation.notes() {
         summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));
