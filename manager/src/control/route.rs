@@ -206,7 +206,9 @@ fn concerns(state: &State, condition: &Condition, service: &Service, route: &Rou
         other.key == route.key
             || (condition.kind == ConditionKind::RouteUnanswered && other.port == route.port)
     };
-    leads_to_tasks(route) && (named.is_empty() || named.iter().any(is_meant))
+    // The condition of a canary names no route. One that names only routes that were just removed is about no other.
+    let is_about_all = !["route `", "routes `"].iter().any(|word| condition.reason().contains(word));
+    leads_to_tasks(route) && (is_about_all || named.iter().any(is_meant))
 }
 
 fn leads_to_tasks(route: &RouteSpec) -> bool {
