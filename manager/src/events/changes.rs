@@ -3,6 +3,7 @@
 //! It also covers what Docker has no events for: tasks, stacks, conditions and the cluster's volumes. So the history
 //! still shows what happened on a node that has died.
 
+use crate::rules::volumes::changes::operation_name;
 use crate::store::{Change, ChangeKind, Entity};
 use shoal_model::condition::{Condition, Subject};
 use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
@@ -11,6 +12,7 @@ use shoal_model::placement::Move;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{DeploymentState, Stack};
 use shoal_model::task::ExitCause;
+use shoal_model::volume::Source;
 use shoal_model::{Node, Service, ServiceMode, Task, TaskState, Timestamp, Volume};
 
 /// The attributes whose old and new values an update event reports, where the object has them.
@@ -134,7 +136,16 @@ fn of_volume(
         Some(_) => return None,
     };
     let event = swarm_event(EventType::Volume, action, volume.id, time).with("name", &volume.name);
-    Some(event.with(NODE_ID_LABEL, volume.node_id.to_string()))
+    let mut event = event.with(NODE_ID_LABEL, volume.node_id.to_string());
+    if let Some(operation) = volume.status.operation.as_ref().filter(|_| action == "update") {
+        event = event.with("operation", operation_name(volume, operation));
+        if let Source::Backup { choice, .. } = &operation.source
+            && let Some(snapshot) = &choice.snapshot
+        {
+            event = event.with("snapshot", snapshot);
+        }
+    }
+    Some(event)
 }
 
 fn of_condition(condition: &Condition, exists: bool, time: Timestamp) -> Event {

@@ -7,6 +7,8 @@ use shoal_wire::v1::event::Tone::{self, Bad, Good, Neutral, Warning};
 
 /// As many digits of a commit's id as git shows.
 const COMMIT_DIGITS: usize = 7;
+/// As many digits of a snapshot's id as restic shows.
+const SNAPSHOT_DIGITS: usize = 8;
 
 pub(super) fn stack(facts: &Facts<'_>) -> Option<Told> {
     let name = facts.name();
@@ -178,12 +180,26 @@ pub(super) fn volume(facts: &Facts<'_>) -> Option<Told> {
     let text = match facts.action() {
         "create" => format!("Volume {name} was added to the cluster{on_node}."),
         "remove" => format!("Volume {name} was removed from the cluster."),
-        "update" => format!(
-            "The data of volume {name}{on_node} is now in use, after a move, a restore, a failover or a reset."
-        ),
+        "update" => format!("Volume {name} {}{on_node}.", replacement(facts)),
         _ => return None,
     };
     Some((Neutral, text))
+}
+
+/// How a volume has got its new data, in words that the name of its node can follow.
+fn replacement(facts: &Facts<'_>) -> String {
+    let snapshot = facts.get("snapshot").map(|id| id.get(..SNAPSHOT_DIGITS).unwrap_or(id));
+    let words = match (facts.get("operation"), snapshot) {
+        (Some("restore"), Some(id)) => return format!("was restored from the backup {id}"),
+        (Some("restore"), None) => "was restored from a backup",
+        (Some("move"), _) => "was moved, and is now",
+        (Some("failover"), _) => "failed over to its standby copy",
+        (Some("reset"), _) => "was reset, and is now empty",
+        (Some("adoption"), _) => "adopted other data",
+        (Some("conversion"), _) => "was converted for snapshots and standby copies",
+        _ => "got other data",
+    };
+    words.to_owned()
 }
 
 /// The three things that happen to any object.

@@ -106,6 +106,13 @@ fn an_update_tells_each_change_and_has_the_gravest_tone() {
 }
 
 #[test]
+fn a_restore_names_its_backup() {
+    let facts = "name=data,operation=restore,snapshot=0123456789abcdef";
+    let (_, text) = of_cluster(EventType::Volume, "update", facts);
+    assert!(text.starts_with("Volume data was restored from the backup 01234567"), "{text}");
+}
+
+#[test]
 fn a_canary_is_no_paused_update() {
     let changes = "name=web,canary.new=10,updatestate.new=paused,routes.old=0,routes.new=1";
     let text = "Service web now has 1 route. The canary of service web gets 10 % of the requests.";
