@@ -28,7 +28,9 @@ fn reason(state: &State, condition: &Condition) -> String {
         Subject::Node(id) => (format!("node `{name}`"), state.node(id).is_some()),
         Subject::Service(id) => {
             let exists = state.service(id).is_some_and(|service| !service.pending_delete);
-            (format!("service `{name}`"), exists)
+            let is_job =
+                matches!(condition.kind, Kind::JobFailed | Kind::JobHanging | Kind::JobMissed);
+            (format!("{} `{name}`", if is_job { "job" } else { "service" }), exists)
         }
         Subject::Volume(id) => (format!("volume `{name}`"), state.volume(id).is_some()),
         Subject::Certificate(id) => {

@@ -23,7 +23,7 @@ pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> 
         Degree::Most => "most",
     };
     let reason = format!("{what} of service `{}` fails {share} of its requests", about.name);
-    let command = format!("shoal svc logs --tail 50 {}", about.argument());
+    let command = format!("shoal svc logs --since 5m --tail 20 {}", about.argument());
     let is_out = alarm.route.is_some() && alarm.degree == Degree::Most;
     Some(about.warning(Kind::RouteFailing, &reason, &command).graded(Severity::Critical, is_out))
 }

@@ -79,8 +79,9 @@ fn explain(about: &About) -> String {
     format!("shoal svc explain {}", about.argument())
 }
 
+/// `--tail` counts for each task, so tasks that ended before this crash loop are left out by their time.
 fn logs(about: &About) -> String {
-    format!("shoal svc logs --tail 50 {}", about.argument())
+    format!("shoal svc logs --since 1h --tail 20 {}", about.argument())
 }
 
 fn missing_replicas(

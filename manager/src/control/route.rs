@@ -207,7 +207,8 @@ fn concerns(state: &State, condition: &Condition, service: &Service, route: &Rou
             || (condition.kind == ConditionKind::RouteUnanswered && other.port == route.port)
     };
     // The condition of a canary names no route. One that names only routes that were just removed is about no other.
-    let is_about_all = !["route `", "routes `"].iter().any(|word| condition.reason().contains(word));
+    let is_about_all =
+        !["route `", "routes `"].iter().any(|word| condition.reason().contains(word));
     leads_to_tasks(route) && (is_about_all || named.iter().any(is_meant))
 }
 

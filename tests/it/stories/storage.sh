@@ -94,7 +94,7 @@ END
 
     refused 'add --snapshots' shoal volume update shop_wal --size 16m
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    refused 'set `--size`' shoal volume update shop_wal --snapshots
+    refused 'may hold (`--size`)' shoal volume update shop_wal --snapshots
     shoal volume update shop_wal --copies 1 --size 16m
     has 'keeps its snapshots' shoal volume update shop_wal --copies 0
     soon is 1/1 replicas shop_db

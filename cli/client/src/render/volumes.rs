@@ -194,7 +194,8 @@ pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
     match &former.name {
         Some(aside) => format!(
             "The earlier data of `{name}` is kept on {node} as the local volume `{aside}`, until \
-             you remove it there with `shoal volume rm`."
+             you remove it there with `shoal volume rm`. To go back to it, run `shoal volume adopt {name} --from \
+             {aside} --node {node}`."
         ),
         None => format!(
             "The earlier data of `{name}` stays on {node}, which sets it aside as the local volume \

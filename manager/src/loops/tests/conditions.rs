@@ -368,14 +368,14 @@ fn a_crash_beside_a_dead_database_leads_to_that_database() {
     };
     assert!(crash_of("web").reason().starts_with("while service `db` of its stack is down"));
     assert_eq!(crash_of("web").command, "shoal svc explain db");
-    assert_eq!(crash_of("other").command, "shoal svc logs --tail 50 other");
+    assert_eq!(crash_of("other").command, "shoal svc logs --since 1h --tail 20 other");
 }
 
 #[test]
 fn jobs_fail_hang_and_are_missed() {
     check(
         "service once 1 job=1 restart=none\nfail once.1\nwait 3\n! job_failed:once:warning\nskip 86400\n!
-         ended job_failed \"job failed\" is no longer reported for service `once`",
+         ended job_failed \"job failed\" is no longer reported for job `once`",
     );
     check("service once 1 job=1 cpus=100\nwait 62\n! job_hanging:once:warning\ndelete once\n!");
     check(
@@ -386,7 +386,7 @@ fn jobs_fail_hang_and_are_missed() {
          wait 20
          complete cron.1
          !
-         ended job_failed service `cron` has completed a run
+         ended job_failed job `cron` has completed a run
          skip 100
          ! job_missed:cron:warning
          wait 70

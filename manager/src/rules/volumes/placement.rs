@@ -56,7 +56,7 @@ pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), UnfitNode
         BtrfsSupport::Native => return Ok(()),
         BtrfsSupport::Image if volume.policy.image_size_bytes().is_some() => return Ok(()),
         BtrfsSupport::Image => {
-            "keeps volumes with copies or snapshots in an image, as its data root is not btrfs: set `--size`"
+            "keeps volumes with copies or snapshots in an image, as its data root is not btrfs: say how much data the volume may hold (`--size`)"
         }
         BtrfsSupport::NoPrograms => {
             "lacks the programs for snapshots and copies: install btrfs-progs there"

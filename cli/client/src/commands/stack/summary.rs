@@ -94,7 +94,9 @@ fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<Strin
     Some(if changed == 0 && outcome.is_repeated && status.pruned.is_empty() {
         format!("Nothing has changed: stack {stack} runs {title}")
     } else {
-        format!("Stack {stack} runs {title}; changed services: {changed} of {all}")
+        let copy = version.restores.map(|number| format!(", a copy of version {number}"));
+        let copy = copy.unwrap_or_default();
+        format!("Stack {stack} runs {title}{copy}; changed services: {changed} of {all}")
     })
 }
 

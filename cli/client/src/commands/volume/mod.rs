@@ -186,7 +186,7 @@ async fn ls_set_aside(client: &Client) -> Result<()> {
     print(&format!("\n{}", list::table(&rows, volumes::SET_ASIDE_COLUMNS)))?;
     eprintln!(
         "Data that is set aside stays until you remove it on its node with `shoal volume rm`. `shoal volume adopt \
-         VOLUME --from NAME --node NODE` goes on with it."
+         VOLUME --from NAME --node NODE` makes it the volume's data again."
     );
     Ok(())
 }
