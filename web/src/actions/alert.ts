@@ -134,6 +134,17 @@ export function silence({ Kind, Subject }: V1["Condition"]): Action<"hours" | "c
   };
 }
 
+/** What planned work usually causes. Any other problem can be silenced with its own button. */
+const EXPECTED_KINDS = {
+  "": "All kinds",
+  node_down: "A node is down",
+  quorum_fragile: "A manager is missing",
+  replicas_missing: "A service lacks replicas",
+  route_unanswered: "A route gets no answer",
+  backup_late: "A backup is late",
+  job_failed: "A job has failed",
+};
+
 /** Silences what has not gone wrong yet, before planned work. */
 export const silenceAhead: Action<keyof Silencing> = {
   verb: "Silence",
@@ -146,11 +157,7 @@ export const silenceAhead: Action<keyof Silencing> = {
       optional: true,
       hint: "The name of a node, stack, service, volume or host. `staging*` stands for all names that begin with `staging`. Leave it empty for everything.",
     },
-    kind: {
-      label: "Kind of problem",
-      optional: true,
-      hint: "Such as `node_down`. Leave it empty for all kinds.",
-    },
+    kind: { label: "Kind of problem", options: EXPECTED_KINDS },
     ...HOW_LONG,
   },
   command: silenceCommand,

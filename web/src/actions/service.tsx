@@ -2,11 +2,14 @@
 
 import { docker, toChange, v1 } from "../api/client";
 import type { Service } from "../api/docker";
-import { counted, sentence } from "../format";
+import { counted, firstNames, sentence } from "../format";
 import { go } from "../state/address";
+import { useLoad } from "../state/load";
 import { imageOf, stackIn, stackOf } from "../state/objects";
 import { useProgress } from "../state/progress";
+import { readStack } from "../state/stacks";
 import { type Action, UndoneBy } from "../ui/action";
+import { Note } from "../ui/layout";
 import { Preview, PromotionWarning } from "./plan";
 import { change, type Edit, plan } from "./service-edit";
 
@@ -177,6 +180,15 @@ export const runNow = ({ ID, Spec }: Service): Action => ({
   },
 });
 
+/** Names the services that the stack's file makes depend on this one. */
+function Dependants({ name, stack }: { name: string; stack: string }) {
+  const members = useLoad(stack, () => readStack(stack)).data?.Services ?? [];
+  const names = members.filter((it) => it.DependsOn?.includes(name)).map((it) => it.Name);
+  return (
+    names.length > 0 && <Note tone="warn">Other services depend on it: {firstNames(names)}.</Note>
+  );
+}
+
 export const removeService = ({ ID, Spec }: Service): Action => ({
   verb: "Remove",
   object: Spec.Name,
@@ -184,6 +196,10 @@ export const removeService = ({ ID, Spec }: Service): Action => ({
   definedBy: stackIn(Spec.Labels),
   text: "Its tasks stop, and its versions are forgotten. Its volumes stay.",
   danger: true,
+  preview() {
+    const stack = stackIn(Spec.Labels);
+    return stack && <Dependants name={Spec.Name} stack={stack} />;
+  },
   command: () => ["svc", "rm", Spec.Name],
   async run() {
     await docker("DELETE", `/services/${ID}`);

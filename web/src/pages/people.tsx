@@ -106,7 +106,15 @@ const Identities = ({ rows, empty }: { rows: Identity[]; empty: EmptyProps }) =>
       { title: "Roles", value: (it) => it.Grants.map(describeGrant).join("; ") },
       empty === NO_USERS && { title: "Logins", class: "wide", value: logins },
       { title: "Expires", class: "wide", cell: (it) => expiry(it.ExpiresAt) },
-      { title: "", cell: (it) => <Do action={removeIdentity(it)} /> },
+      {
+        title: "",
+        cell: (it) => [
+          <a class="button" href={href("people", it.Name)} aria-label={`Manage ${it.Name}`}>
+            Manage
+          </a>,
+          <Do action={removeIdentity(it)} />,
+        ],
+      },
     ]}
   />
 );

@@ -6,7 +6,7 @@ import type { Service } from "../api/docker";
 import { counted, latency, number, printable, sentence } from "../format";
 import { href } from "../state/address";
 import { type Application, type Proof, trafficOf, weakestBackup } from "../state/applications";
-import { imageOf, SEVERITY_TONES, type State, type Tone } from "../state/objects";
+import { imageOf, isJob, SEVERITY_TONES, type State, type Tone } from "../state/objects";
 import { shortCommit } from "../state/releases";
 import { recentErrors } from "../state/routes";
 import { Icon } from "../ui/icon";
@@ -47,6 +47,7 @@ export function ApplicationCard({ app, state, traffic }: Props) {
           {problems.length > 1 && ` (and ${counted(problems.length - 1, "more problem")})`}
         </p>
       )}
+      {!problem && ["warn", "bad"].includes(state.tone) && <Cause app={app} tone={state.tone} />}
       {app.routes.length > 0 && <Requests app={app} traffic={traffic} />}
       <dl>
         <Fact name="Release">
@@ -82,6 +83,22 @@ function FailingRequests({ app, traffic }: Omit<Props, "state">) {
         {counted(sum.recent.requests, "request")} have failed. Read{" "}
         <a href={tab("logs")}>the log</a>, or go back to{" "}
         <a href={tab(app.kind === "stack" ? "releases" : "versions")}>an earlier version</a>.
+      </p>
+    )
+  );
+}
+
+/** Why an application that has no problem of its own is not green. */
+function Cause({ app: { routes, services }, tone }: { app: Application; tone: Tone }) {
+  const stopped = services.filter((it) => !isJob(it) && !it.ServiceStatus?.DesiredTasks);
+  const [text] = [
+    ...routes.flatMap((it) => it.Problems),
+    ...stopped.map((it) => `\`${it.Spec.Name}\` is stopped.`),
+  ];
+  return (
+    text && (
+      <p class={`trouble ${tone}`}>
+        <Prose text={sentence(text)} />
       </p>
     )
   );

@@ -91,6 +91,12 @@ async function picture(ui: Dashboard) {
   assert.equal(await site.getAttribute("href"), `https://${HOST}/`);
   await eventually(["bakery_mailer"], () => links(3));
   await ui.judge("stack-picture");
+  await ui.follow("bakery_db");
+  await see(ui.card("Volumes"), "bakery_data");
+  await ui.judge("service-with-data");
+  await see(await ui.ask("Remove bakery_db"), /Other services depend on it: .*bakery_web/);
+  await ui.page.keyboard.press("Escape");
+  await ui.visit("Stacks", STACK);
 }
 
 async function file(ui: Dashboard) {
