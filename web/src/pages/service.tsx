@@ -81,7 +81,8 @@ function Details({ service }: { service: Service }) {
   const history = useLoad(service.ID, loadHistory, { on: [service.Version.Index] });
   const [routes, traffic] = [useRoutes(), useTraffic({ service: name }).data];
   const own = routes.data?.filter((it) => it.ServiceID === service.ID) ?? [];
-  const previous = history.data?.at(-2);
+  // The button never leads back to a version that has failed.
+  const previous = history.data?.slice(0, -1).findLast((it) => it.Rollout === "completed");
   const routeCard = <RouteCard services={[service]} {...{ routes, traffic }} />;
   return (
     <Page

@@ -27,8 +27,8 @@ import { type Application, useApplications } from "../state/applications";
 import { cluster } from "../state/cluster";
 import { type Loading, useLoad } from "../state/load";
 import { servicesOf, type State, tasksOf, urgency } from "../state/objects";
-import { revisionOf } from "../state/progress";
-import { releaseMarks, releaseState, shortCommit } from "../state/releases";
+import { revisionOf, withCanary } from "../state/progress";
+import { canaryHealth, releaseMarks, releaseState, shortCommit } from "../state/releases";
 import type { Route } from "../state/routes";
 import { readStack, useStacks } from "../state/stacks";
 import { Card, Empty, Loaded, Missing, Note, Page, Skeleton, Tabs, Unread } from "../ui/layout";
@@ -173,7 +173,12 @@ export function StackPage({ name }: { name: string }) {
     </span>
   );
   return (
-    <Page title={name} parents={{ Stacks: href("stacks") }} state={state} summary={summary}>
+    <Page
+      title={name}
+      parents={{ Stacks: href("stacks") }}
+      state={state && withCanary(state, status.data?.Canary && canaryHealth(status.data))}
+      summary={summary}
+    >
       <LockNote stack={name} />
       <Tabs
         tabs={{

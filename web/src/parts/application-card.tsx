@@ -5,8 +5,14 @@ import type { V1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { counted, latency, number, printable, sentence } from "../format";
 import { href } from "../state/address";
-import { type Application, type Proof, trafficOf, weakestBackup } from "../state/applications";
-import { imageOf, isJob, SEVERITY_TONES, type State, type Tone } from "../state/objects";
+import {
+  type Application,
+  missedServices,
+  type Proof,
+  trafficOf,
+  weakestBackup,
+} from "../state/applications";
+import { imageOf, SEVERITY_TONES, type State, type Tone } from "../state/objects";
 import { shortCommit } from "../state/releases";
 import { recentErrors } from "../state/routes";
 import { Icon } from "../ui/icon";
@@ -80,20 +86,24 @@ function FailingRequests({ app, traffic }: Omit<Props, "state">) {
     errors && (
       <p class={`trouble ${errors.tone}`}>
         In the last two minutes, {number(sum.recent.errors)} of{" "}
-        {counted(sum.recent.requests, "request")} have failed. Read{" "}
-        <a href={tab("logs")}>the log</a>, or go back to{" "}
-        <a href={tab(app.kind === "stack" ? "releases" : "versions")}>an earlier version</a>.
+        {counted(sum.recent.requests, "request")} have failed. <a href={tab("logs")}>The log</a> may
+        say why.{" "}
+        {!app.summary?.Canary && !app.summary?.Current.RolledBack && (
+          <>
+            If a release is the cause, go back to{" "}
+            <a href={tab(app.kind === "stack" ? "releases" : "versions")}>an earlier version</a>.
+          </>
+        )}
       </p>
     )
   );
 }
 
 /** Why an application that has no problem of its own is not green. */
-function Cause({ app: { routes, services }, tone }: { app: Application; tone: Tone }) {
-  const stopped = services.filter((it) => !isJob(it) && !it.ServiceStatus?.DesiredTasks);
+function Cause({ app, tone }: { app: Application; tone: Tone }) {
   const [text] = [
-    ...routes.flatMap((it) => it.Problems),
-    ...stopped.map((it) => `\`${it.Spec.Name}\` is stopped.`),
+    ...app.routes.flatMap((it) => it.Problems),
+    ...missedServices(app).map((it) => `\`${it.Spec.Name}\` is stopped.`),
   ];
   return (
     text && (

@@ -37,8 +37,10 @@ export const ErrorShare = ({ of }: { of: Counts }) => (
 /** The first `max` routes and published ports of some services, or nothing if they have none. */
 export function addresses(of: { routes: Route[]; services: Service[] }, max = 2) {
   const published = of.services.flatMap((it) => it.Endpoint.Ports ?? []);
+  // The site itself comes before the names that only redirect to it.
+  const routes = of.routes.toSorted((a, b) => +!!a.Spec.Redirect - +!!b.Spec.Redirect);
   const items = [
-    ...of.routes.map((route) => <RouteLink route={route} />),
+    ...routes.map((route) => <RouteLink route={route} />),
     ...published.map(
       (it) => it.PublishedPort && <span>{`Port ${it.PublishedPort}/${it.Protocol}`}</span>,
     ),

@@ -136,9 +136,7 @@ function reportedState(app: Application, traffic?: V1["RouteTraffic"]): State {
   }
   if (app.problems.length) return state("warn", "needs a look");
   if (activity) return activity;
-  if (servers.some((it) => !isWanted(it) && isMissed(app, it))) {
-    return state("warn", "partly stopped");
-  }
+  if (missedServices(app).length) return state("warn", "partly stopped");
   const unready = app.routes.map((it) => routeState(it, traffic)).find((it) => it.tone !== "ok");
   if (unready) return unready;
   if (wanted.length) return state("ok", routes.length ? "online" : "running");
@@ -202,6 +200,10 @@ function activityOf({ summary }: Application, servers: Service[]) {
   }
   return servers.map(serviceState).find((it) => it.tone === "busy");
 }
+
+/** The services that are stopped although the application needs them. */
+export const missedServices = (app: Application) =>
+  app.services.filter((it) => !isJob(it) && !isWanted(it) && isMissed(app, it));
 
 /** Whether it matters that this service is stopped: it has a route, or it is probably a database. */
 const isMissed = ({ routes, volumes }: Application, { ID, Spec }: Service) =>

@@ -136,6 +136,7 @@ async function canary(ui: Dashboard) {
   const summary = ui.card(`Application ${STACK}`);
   await see(summary, /\d+ of \d+ requests have failed/);
   await eventually(["Abort"], () => summary.locator("button.primary").allInnerTexts());
+  assert.doesNotMatch(await summary.innerText(), /bakery_mailer/);
   await ui.judge("overview-canary");
   await ui.follow(STACK);
   await card.waitFor();
