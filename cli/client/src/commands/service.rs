@@ -20,7 +20,6 @@ use crate::spec::endpoint::NetworkIds;
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::network::Network;
-use shoal_wire::docker::network::Network;
 use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec, UpdateState};
 use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::value::Updated;
