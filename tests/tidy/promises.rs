@@ -119,6 +119,7 @@ fn documented(name: &str, prefixes: &[&str], dir: &str) -> BTreeSet<String> {
     // The library for metrics appends `_total` to the name of a counter.
     let is_in_code =
         |word: &&str| code.contains(&format!("\"{}\"", word.trim_end_matches("_total")));
-    let has_prefix = |word: &&str| prefixes.iter().any(|prefix| word.starts_with(*prefix) && word != prefix);
+    let has_prefix =
+        |word: &&str| prefixes.iter().any(|prefix| word.starts_with(*prefix) && word != prefix);
     page(name).split('`').filter(has_prefix).filter(is_in_code).map(str::to_owned).collect()
 }

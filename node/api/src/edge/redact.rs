@@ -66,6 +66,8 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         | Frame::Network(_)
         | Frame::Networks(_)
         | Frame::Silences(_)
+        | Frame::Stacks(_)
+        | Frame::Previews(_)
         | Frame::NetworkCheck(_) => frame,
         _ => return None,
     })
