@@ -159,14 +159,17 @@ behind_cdn() {
 
 # A server in front of the authority answers for it.
 forgotten() {
+  # The orders of other names meet the same refusals.
+  # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+  local says='`lost.example.com` has no certificate yet: the authority says:'
   echo 403 0 authZ >refuse
   route lost.example.com
-  soon has 'the authority says: 403 Forbidden' shoal svc explain shop
+  soon has "$says 403 Forbidden" shoal svc explain shop
   before=$(cert lost.example.com '{{.Order}}')
   shoal cert renew lost.example.com
   soon differs "$before" cert lost.example.com '{{with .Order}}{{.}}{{end}}'
   echo 404 0 my-order >refuse
-  soon has 'the authority says: 404 Not Found' shoal svc explain shop
+  soon has "$says 404 Not Found" shoal svc explain shop
   is '' cert lost.example.com '{{with .Order}}{{.}}{{end}}'
   rm refuse
   shoal svc update -d --route-rm lost.example.com shop
