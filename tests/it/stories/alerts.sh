@@ -429,7 +429,8 @@ for it in json.load(sys.stdin): print(*(it["labels"].get(name, "-") for name in 
 check_texts() {
     local change meaning command
     cp team.texts texts
-    cut -f 2,4 texts >named
+    # A task that has been replaced has no name of its own, so only its id leads to its log.
+    cut -f 2,4 texts | sed -E 's/(shoal svc logs --tail [0-9]+) [0-9a-z]{25}$/\1/' >named
     no_match -E '\b[0-9a-z]{25}\b' named
     no_match $'^ended\t.*shoal ' texts
     while IFS=$'\t' read -r change _ meaning command; do
