@@ -26,7 +26,10 @@ export function Terminal({ target, words = shellIn(target) }: Props) {
     let [left, close] = [false, () => {}];
     setEnded(undefined);
     import("./xterm").then(
-      ({ openShell }) => left || (close = openShell(box.current!, target, setEnded)),
+      ({ openShell }) => {
+        // The element goes a moment before this effect is cleaned up.
+        if (!left && box.current) close = openShell(box.current, target, setEnded);
+      },
       () => setEnded(serverGone()),
     );
     return () => {
