@@ -1,4 +1,4 @@
-//! Wall-clock time as data.
+//! Wall-clock time as data, and how to notice that a wall clock was set.
 
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
@@ -106,6 +106,51 @@ impl From<Timestamp> for jiff::Timestamp {
     }
 }
 
+/// Notices the jumps of a wall clock, by comparing it with a clock that is never set.
+///
+/// A time service that only changes the rate of the clock changes both alike, so that is no jump.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClockWatch {
+    /// Steps that add up to no more than this are ignored.
+    tolerance: Duration,
+    /// The readings of both clocks at the first look, or at the look that noticed the last jump.
+    anchor: Option<(Timestamp, Duration)>,
+    has_jumped: bool,
+}
+
+/// How far a wall clock was set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Jump {
+    Forward(Duration),
+    Back(Duration),
+}
+
+impl ClockWatch {
+    /// A watch that has not looked yet.
+    pub const fn new(tolerance: Duration) -> Self {
+        Self { tolerance, anchor: None, has_jumped: false }
+    }
+
+    /// Takes a reading of both clocks, and returns the jump since the last one. `elapsed` may count from any fixed point.
+    pub fn look(&mut self, wall: Timestamp, elapsed: Duration) -> Option<Jump> {
+        let (wall_then, elapsed_then) = *self.anchor.get_or_insert((wall, elapsed));
+        let expected = wall_then.plus(elapsed.saturating_sub(elapsed_then));
+        let jump = match (wall.since(expected), expected.since(wall)) {
+            (ahead, _) if ahead > self.tolerance => Jump::Forward(ahead),
+            (_, behind) if behind > self.tolerance => Jump::Back(behind),
+            _ => return None,
+        };
+        (self.anchor, self.has_jumped) = (Some((wall, elapsed)), true);
+        Some(jump)
+    }
+
+    /// How long before `elapsed` the last jump was noticed. `None`: there was none.
+    pub fn since_jump(&self, elapsed: Duration) -> Option<Duration> {
+        let (_, noticed) = self.anchor.filter(|_| self.has_jumped)?;
+        Some(elapsed.saturating_sub(noticed))
+    }
+}
+
 fn parse_unix(text: &str) -> Option<Timestamp> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let seconds: i64 = seconds.parse().ok()?;
@@ -158,6 +203,22 @@ mod tests {
             let read = Timestamp::from_date(text, &TimeZone::fixed(jiff::tz::offset(1)));
             assert_eq!(read, Some(Timestamp::from_seconds(hours * 3600)), "{text}");
         }
+    }
+
+    #[test]
+    fn a_jump_is_noticed_once_and_small_steps_add_up() {
+        let seconds = Duration::from_secs;
+        let mut watch = ClockWatch::new(seconds(2));
+        let mut look = |wall, elapsed| {
+            let jump = watch.look(Timestamp::from_seconds(wall), seconds(elapsed));
+            (jump, watch.since_jump(seconds(elapsed)).map(|since| since.as_secs()))
+        };
+        assert_eq!(look(1_000, 5), (None, None));
+        assert_eq!(look(1_012, 15), (None, None));
+        assert_eq!(look(1_023, 25), (Some(Jump::Forward(seconds(3))), Some(0)));
+        assert_eq!(look(1_031, 35), (None, Some(10)));
+        assert_eq!(look(43, 45), (Some(Jump::Back(seconds(1_000))), Some(0)));
+        assert_eq!(look(50, 52), (None, Some(7)));
     }
 
     proptest! {
