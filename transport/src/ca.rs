@@ -28,7 +28,7 @@ use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate, Version};
 
-/// How far before its issue a certificate is valid already, so that a node whose clock is a little late can use it.
+/// How far before its issue a certificate is valid already, for peers that refuse one from the future, as 0.1.0 does.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
 /// Life of a root certificate: 20 years.

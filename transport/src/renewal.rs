@@ -8,6 +8,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 /// Longest wait between two looks at the wall clock, which may be set while the loop waits.
@@ -76,7 +77,7 @@ where
     E: std::error::Error + 'static,
 {
     let mut changes = context.identity.subscribe();
-    let mut not_before = Timestamp(0);
+    let mut not_before = Instant::now();
     loop {
         let Some(identity) = changes.borrow_and_update().clone() else {
             if changes.changed().await.is_err() {
@@ -84,23 +85,25 @@ where
             }
             continue;
         };
-        let due = due(&identity, (context.random)()).max(not_before);
-        if !wait_until(&context, &mut changes, due).await {
+        let due = due(&identity, (context.random)());
+        if !wait_until(&context, &mut changes, due, not_before).await {
             continue;
         }
         renew_until_done(&context, &renew).await;
-        not_before = (context.now)().plus(RENEWAL_PERIOD_MIN);
+        not_before = Instant::now() + RENEWAL_PERIOD_MIN;
     }
 }
 
-/// Waits for `due` or a request; false when the identity has changed meanwhile.
+/// Waits for both `due` and `not_before`, or for a request; false when the identity has changed meanwhile.
 async fn wait_until<C: Fn() -> Timestamp, R>(
     context: &RenewalContext<C, R>,
     changes: &mut tokio::sync::watch::Receiver<Option<Identity>>,
     due: Timestamp,
+    not_before: Instant,
 ) -> bool {
     loop {
-        let left = due.since((context.now)());
+        let pause = not_before.saturating_duration_since(Instant::now());
+        let left = due.since((context.now)()).max(pause);
         if left.is_zero() {
             return true;
         }

@@ -1,16 +1,20 @@
 //! TLS settings: 1.3 only, ring, no resumption.
 //!
 //! A resumed session would skip the check of the peer's certificate, so tickets are neither given nor taken.
+//!
+//! A node's certificate that is not valid yet is accepted. The cluster never dates one ahead on purpose, so it only shows
+//! that a clock is wrong. Refusing it would cut nodes off, and their tasks would be stopped.
 
 use crate::identity::Identity;
 use crate::x509::sha256;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    ServerConfig, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
@@ -55,7 +59,7 @@ pub(crate) fn server(identity: &Identity) -> Result<ServerConfig, Error> {
         .map_err(|err| Error::General(err.to_string()))?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::new(CallerVerifier(verifier)))
         .with_single_cert(identity.chain(), identity.key().to_rustls())?;
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.send_tls13_tickets = 0;
@@ -133,7 +137,22 @@ pub(crate) fn check_chain(
     let roots = roots(identity.roots())?;
     let algorithms = provider().signature_verification_algorithms.all;
     let parsed = ParsedCertificate::try_from(certificate)?;
-    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, rest, now, algorithms)
+    now_or_once_valid(now, |at| {
+        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, rest, at, algorithms)
+    })
+}
+
+/// Runs `verify` for the time `now`. If the certificate is not valid yet, it runs again for the start of its life.
+fn now_or_once_valid<T>(
+    now: UnixTime,
+    verify: impl Fn(UnixTime) -> Result<T, Error>,
+) -> Result<T, Error> {
+    match verify(now) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
+            not_before, ..
+        })) => verify(not_before),
+        verdict => verdict,
+    }
 }
 
 fn roots<'a>(ders: impl IntoIterator<Item = &'a [u8]>) -> Result<RootCertStore, Error> {
@@ -142,6 +161,51 @@ fn roots<'a>(ders: impl IntoIterator<Item = &'a [u8]>) -> Result<RootCertStore, 
         roots.add(CertificateDer::from(der))?;
     }
     Ok(roots)
+}
+
+/// Checks a calling node's certificate as `rustls` does, but for the start of its life.
+#[derive(Debug)]
+struct CallerVerifier(Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for CallerVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        now_or_once_valid(now, |at| self.0.verify_client_cert(end_entity, intermediates, at))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
 }
 
 #[derive(Debug)]
@@ -180,13 +244,11 @@ impl ServerCertVerifier for NodeVerifier {
                 &presented
             }
         };
-        verify_server_cert_signed_by_trust_anchor(
-            &ParsedCertificate::try_from(end_entity)?,
-            roots,
-            intermediates,
-            now,
-            self.provider.signature_verification_algorithms.all,
-        )?;
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let algorithms = self.provider.signature_verification_algorithms.all;
+        now_or_once_valid(now, |at| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, at, algorithms)
+        })?;
         Ok(ServerCertVerified::assertion())
     }
 

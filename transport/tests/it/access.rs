@@ -6,8 +6,8 @@ use shoal_model::{NodeId, NodeRole, Timestamp};
 use shoal_transport::limits::WORKER_FRAME_BYTES_MAX;
 use shoal_transport::stream::Refused;
 use shoal_transport::{
-    CallError, Connector, Endpoint, EndpointOptions, Expect, IdentityHandle, NodeKey, StreamError,
-    TransportError, call,
+    CallError, Connector, Endpoint, EndpointOptions, Expect, Identity, IdentityHandle, NodeKey,
+    StreamError, TransportError, call,
 };
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -143,12 +143,28 @@ async fn expired_certificates_are_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_the_future_is_refused() {
+async fn a_certificate_of_the_future_is_accepted_on_both_sides_if_it_is_the_clusters() {
     let manager = Manager::start();
-    let tomorrow = now().plus(LIFE);
-    let key = NodeKey::generate().unwrap();
-    let early = manager.cluster.identity_at(key, 20, NodeRole::Manager, tomorrow);
-    check_no_connection(ask(&client(Some(early)), manager.addr, Method::Control).await);
+    let of_tomorrow = |cluster: &Cluster| {
+        cluster.identity_at(NodeKey::generate().unwrap(), 20, NodeRole::Manager, now().plus(LIFE))
+    };
+    let early = of_tomorrow(&manager.cluster);
+    ask(&client(Some(early.clone())), manager.addr, Method::Control).await.unwrap();
+    let server = Manager::start_at(manager.cluster.clone(), early, loopback());
+    let caller = client(Some(manager.cluster.identity(21, NodeRole::Manager)));
+    ask(&caller, server.addr, Method::Control).await.unwrap();
+
+    // It has the cluster's name, and trusts the cluster's root, but another key has signed its certificate.
+    let forged = of_tomorrow(&Cluster::new(1));
+    let trust = shoal_model::cluster::Trust {
+        root_der: forged.root_der().to_vec(),
+        other_root_der: Some(manager.cluster.root.certificate_der.clone()),
+    };
+    let forged =
+        Identity::trusting(forged.key().clone(), forged.certificate_der().to_vec(), trust).unwrap();
+    check_no_connection(ask(&client(Some(forged.clone())), manager.addr, Method::Control).await);
+    let impostor = Manager::start_at(manager.cluster.clone(), forged, loopback());
+    check_no_connection(ask(&caller, impostor.addr, Method::Control).await);
 }
 
 #[tokio::test]

@@ -291,3 +291,30 @@ async fn the_renewal_loop_swaps_and_stores_what_it_gets() {
     assert_eq!(files.load().unwrap().unwrap().role(), NodeRole::Manager);
     running.abort();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_under_a_wrong_clock_does_not_put_off_the_next_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = crate::fixture::Cluster::new(1);
+    let right = now();
+    let identity = IdentityHandle::new(Some(cluster.identity(20, NodeRole::Worker)));
+    let (clock, wall) = tokio::sync::watch::channel(right.plus(DEADLINE * 1_000_000));
+    let context = RenewalContext {
+        identity: identity.clone(),
+        files: IdentityFiles::new(folder.path()),
+        handle: RenewalHandle::new(),
+        now: move || *wall.borrow(),
+        random: || 0.5,
+    };
+    let renew = move |old: Identity| {
+        let new = cluster.identity_at(old.key().clone(), 20, NodeRole::Worker, right);
+        std::future::ready(Ok::<_, std::io::Error>(new))
+    };
+    let mut changes = identity.subscribe();
+    let running = shoal_spawn::spawn(run(context, renew));
+    changes.changed().await.unwrap();
+    clock.send_replace(due(&identity.current().unwrap(), 1.0));
+    let renewed = tokio::time::timeout(Duration::from_secs(3600), changes.changed()).await;
+    renewed.expect("the certificate is renewed when it is due").unwrap();
+    running.abort();
+}
