@@ -14,6 +14,7 @@ use crate::server::{
     ANONYMOUS_STREAMS_MAX, ANONYMOUS_WINDOW_BYTES, GREETING, Server, peer_identity,
 };
 use crate::stream::RpcStream;
+use crate::timers::QuietRuntime;
 use crate::tls;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
@@ -22,7 +23,7 @@ use parking_lot::Mutex;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, ConnectionError, ConnectionId, ConnectionIdGenerator, EndpointConfig,
-    IdleTimeout, ReadExactError, ServerConfig, TokioRuntime, TransportConfig, VarInt,
+    IdleTimeout, ReadExactError, ServerConfig, TransportConfig, VarInt,
 };
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -219,7 +220,7 @@ impl Endpoint {
             endpoint_config(&secret, &options)?,
             server,
             socket,
-            Arc::new(TokioRuntime),
+            Arc::new(QuietRuntime),
         )
         .map_err(bind)?;
         let local_addr = quic.local_addr().map_err(bind)?;

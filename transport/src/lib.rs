@@ -52,6 +52,7 @@ mod root_key;
 pub mod rpc;
 mod server;
 pub mod stream;
+mod timers;
 mod tls;
 pub mod token;
 pub mod tunnel;
