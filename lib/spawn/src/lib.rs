@@ -7,12 +7,16 @@
 //!
 //! Long computations must not hold up other tasks. `poll_blocking` moves a future that computes to a blocking thread.
 //! `compute` runs a closure where it is, and moves the other tasks of that thread away.
+//!
+//! A loop that checks something periodically takes its pauses from [`beat`].
 
 #![forbid(unsafe_code)]
 #![expect(
     clippy::disallowed_methods,
     reason = "all other crates reach these methods through this one"
 )]
+
+pub mod beat;
 
 use std::any::Any;
 use std::marker::PhantomData;
