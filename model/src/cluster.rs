@@ -429,3 +429,6 @@ impl Cluster {
         self.heartbeats().fence_timeout.max(former.unwrap_or_default())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -12,6 +12,8 @@ pub mod oidc;
 mod pattern;
 pub mod port;
 mod rights;
+#[cfg(test)]
+mod tests;
 
 pub use credential::{
     Credential, CredentialDigest, CredentialKind, CredentialView, LoginRefusal, NewCredential,

@@ -7,6 +7,8 @@ pub mod place;
 pub mod programs;
 pub mod restore;
 pub mod sharing;
+#[cfg(test)]
+mod tests;
 
 pub use crate::storage::support::{BtrfsSupport, Programs, VolumePlugin, VolumeSupport};
 pub use crate::storage::{checks, found, history, policy, rehearsal, status};
