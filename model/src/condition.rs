@@ -172,6 +172,8 @@ kinds! {
     DnsRecordsFailing = "dns_records_failing",
     /// A manager can't write its audit records, or a receiver does not take them.
     AuditFailing = "audit_failing",
+    /// A manager has lately got a new Raft log in place of a damaged one, so its disk may be failing.
+    ManagerLogDamaged = "manager_log_damaged",
 }
 
 impl ConditionKind {

@@ -133,6 +133,14 @@ pub struct RaftJoinResponse {
     pub members: Vec<(crate::RaftNodeId, NodeId, SocketAddr)>,
 }
 
+/// Asks to replace the caller's member of Raft by a new one, because its log is damaged or gone. The answer is empty, and
+/// a [`RaftJoinRequest`] then returns the new id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaftRejoinRequest {
+    /// The id to give up. If the node has another one by now, nothing changes, so a repeated request does no harm.
+    pub old: crate::RaftNodeId,
+}
+
 /// Asks a node for the log of a task's container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LogsRequest {

@@ -192,6 +192,9 @@ pub struct Node {
     /// What its disk has beyond the records of volumes.
     #[serde(default, with = "crate::codec::Added::<9, 14>")]
     pub data: crate::storage::found::NodeData,
+    /// The last few times at which its manager got a new Raft log in place of a damaged one, oldest first.
+    #[serde(default, with = "crate::codec::Added::<9, 900>")]
+    pub logs_replaced_at: Vec<Timestamp>,
 }
 
 impl Node {

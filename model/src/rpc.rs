@@ -87,6 +87,10 @@ pub enum Method {
     Audit = 145,
     /// How full the node's audit journals are, and how far they were sent.
     AuditState = 146,
+    /// A manager that has lost its log asks for a new Raft id ([`crate::control::RaftRejoinRequest`]).
+    RaftRejoin = 160,
+    /// Raft: the leader tells a member that its log lacks an entry that it has acknowledged.
+    RaftLogLost = 161,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -107,7 +111,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 43] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -120,7 +124,9 @@ impl Method {
         Self::RaftSnapshot,
         Self::RaftTransferLeader,
         Self::RaftPreVote,
+        Self::RaftLogLost,
         Self::RaftJoin,
+        Self::RaftRejoin,
         Self::RaftMembers,
         Self::CheckAccessPort,
         Self::Control,
@@ -170,8 +176,10 @@ impl Method {
             | Self::RaftVote
             | Self::RaftSnapshot
             | Self::RaftTransferLeader
+            | Self::RaftLogLost
             | Self::RaftPreVote => Access::Member,
             Self::RaftJoin
+            | Self::RaftRejoin
             | Self::RaftMembers
             | Self::Control
             | Self::ControlWatch

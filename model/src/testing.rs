@@ -56,6 +56,7 @@ pub fn node(id: NodeId) -> Node {
         public_key_digest: [0; 32],
         mesh: None,
         hold_until: None,
+        logs_replaced_at: Vec::new(),
         data: Default::default(),
     }
 }

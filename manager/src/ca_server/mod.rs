@@ -351,6 +351,7 @@ pub(crate) fn new_node(
         manager: None,
         public_key_digest,
         hold_until: None,
+        logs_replaced_at: Vec::new(),
         data: Default::default(),
         mesh: None,
     }

@@ -163,6 +163,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::DnsRecordsFailing, ..) => {
             "Visitors may not find a working node, now or after the next failure of a node."
         }
+        (Kind::ManagerLogDamaged, ..) => {
+            "The other managers have the cluster's state, so none of it is lost. The same disk may also damage the volumes on this machine, so check it and your backups."
+        }
         (Kind::AuditFailing, ..) => {
             "This alone does not affect visitors or data, but the record of who did what may have gaps."
         }

@@ -97,6 +97,8 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::VolumeInDoubt => now("is no longer in doubt about its data"),
         Kind::AlertsUndelivered => now("no longer has a receiver that refuses its alerts"),
         Kind::AuditFailing => now("has no trouble with its audit records any more"),
+        // It only grows old. Nothing shows that the disk is sound.
+        Kind::ManagerLogDamaged => None,
         Kind::AnonymousVolume => now("no longer keeps data in an anonymous volume"),
         Kind::RouteClosed => now("no longer has a closed router"),
         Kind::RouteFailing => now("no longer fails many of its requests"),

@@ -238,4 +238,9 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The audit log can't be written, or is not reaching one of its receivers.",
         "The audit log is no longer failing.",
     ),
+    (
+        Kind::ManagerLogDamaged,
+        "Manager NAME had a damaged copy of the cluster's state, and gets a new one. Its disk may be failing.",
+        "The damage on manager NAME is no longer reported.",
+    ),
 ];
