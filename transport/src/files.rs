@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::{Mutex, MutexGuard};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_model::cluster::Trust;
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -20,6 +20,9 @@ use std::sync::Arc;
 const KEY_FILE: &str = "node.key";
 const CERTIFICATE_FILE: &str = "node.crt";
 const PEM_LINE_CHARS: usize = 64;
+/// What the two files must contain, in the words of an error.
+const KEY: &str = "private key";
+const CHAIN: &str = "certificate followed by its root";
 
 /// Why the identity could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +41,7 @@ pub enum FilesError {
         #[source]
         err: io::Error,
     },
-    /// The file has no PEM block of the expected kind.
+    /// The file has no PEM block of the expected kind, or does not match its checksum.
     #[error("`{path}` contains no {expected}")]
     Damaged {
         path: PathBuf,
@@ -71,6 +74,11 @@ impl IdentityFiles {
     /// Whether there is a certificate, but its key is neither on disk nor held.
     pub fn lacks_key(&self) -> bool {
         self.folder.join(CERTIFICATE_FILE).exists() && matches!(self.load_key(), Ok(None))
+    }
+
+    /// The error for a member whose certificate is gone.
+    pub fn missing_certificate(&self) -> FilesError {
+        FilesError::Damaged { path: self.folder.join(CERTIFICATE_FILE), expected: CHAIN }
     }
 
     /// Keeps `key` in memory only. The caller has stored it in another way.
@@ -125,14 +133,12 @@ impl IdentityFiles {
             return Ok(held.clone());
         }
         let path = self.folder.join(KEY_FILE);
-        let Some(bytes) = read(&path)? else {
-            return Ok(None);
-        };
-        let der = PrivatePkcs8KeyDer::from_pem_slice(&bytes)
-            .map_err(|_| FilesError::Damaged { path: path.clone(), expected: "private key" })?;
-        NodeKey::from_pkcs8_der(der.secret_pkcs8_der())
-            .map(Some)
-            .map_err(|err| FilesError::Unusable { path, err })
+        read(&path, KEY, |bytes| {
+            let der = PrivatePkcs8KeyDer::from_pem_slice(bytes)
+                .map_err(|_| FilesError::Damaged { path: path.clone(), expected: KEY })?;
+            NodeKey::from_pkcs8_der(der.secret_pkcs8_der())
+                .map_err(|err| FilesError::Unusable { path: path.clone(), err })
+        })
     }
 
     /// The node's identity, if it is part of a cluster.
@@ -141,18 +147,16 @@ impl IdentityFiles {
     /// See [`FilesError`].
     pub fn load(&self) -> Result<Option<Identity>, FilesError> {
         let path = self.folder.join(CERTIFICATE_FILE);
-        let Some(bytes) = read(&path)? else {
-            return Ok(None);
-        };
+        read(&path, CHAIN, |bytes| self.identity_of(&path, bytes))
+    }
+
+    fn identity_of(&self, path: &Path, bytes: &[u8]) -> Result<Identity, FilesError> {
         let key = self.load_key()?.ok_or_else(|| FilesError::Damaged {
             path: self.folder.join(KEY_FILE),
-            expected: "private key",
+            expected: KEY,
         })?;
-        let damaged = || FilesError::Damaged {
-            path: path.clone(),
-            expected: "certificate followed by its root",
-        };
-        let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&bytes)
+        let damaged = || FilesError::Damaged { path: path.to_owned(), expected: CHAIN };
+        let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(bytes)
             .collect::<Result<_, _>>()
             .map_err(|_| damaged())?;
         let (certificate, root, other_root_der) = match chain.as_slice() {
@@ -162,8 +166,7 @@ impl IdentityFiles {
         };
         let trust = Trust { root_der: root.to_vec(), other_root_der };
         Identity::trusting(key, certificate.to_vec(), trust)
-            .map(Some)
-            .map_err(|err| FilesError::Unusable { path: path.clone(), err })
+            .map_err(|err| FilesError::Unusable { path: path.to_owned(), err })
     }
 
     /// Stores certificate and root; the key is there already.
@@ -215,9 +218,16 @@ impl IdentityFiles {
     }
 }
 
-fn read(path: &Path) -> Result<Option<Vec<u8>>, FilesError> {
-    match fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
+fn read<T>(
+    path: &Path,
+    expected: &'static str,
+    parse: impl FnOnce(&[u8]) -> Result<T, FilesError>,
+) -> Result<Option<T>, FilesError> {
+    match state::parse(path, parse) {
+        Ok(parsed) => parsed.map(Some),
+        Err(err) if state::is_damage(&err) => {
+            Err(FilesError::Damaged { path: path.to_owned(), expected })
+        }
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(err) => Err(FilesError::Read { path: path.to_owned(), err }),
     }
@@ -225,7 +235,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, FilesError> {
 
 fn write_atomically(folder: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    shoal_atomic_file::replace(path, bytes, 0o600, Durability::Synced)
+    state::write(path, bytes, 0o600, Durability::Synced)
 }
 
 /// The PEM text of `der`.
