@@ -39,7 +39,7 @@ pub(crate) fn leader(context: &Context, own: NodeId) -> Option<NodeId> {
 pub(crate) async fn run(context: Context, connector: Arc<dyn Connector>, own: NodeId) {
     let work = async {
         loop {
-            sleep(PERIOD).await;
+            shoal_spawn::beat::pause(PERIOD).await;
             follow_outage(&context, &*connector, own).await;
             context.lost_quorum.send_if_modified(|it| it.take().is_some());
         }

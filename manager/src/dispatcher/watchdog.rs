@@ -92,7 +92,10 @@ impl<'a> LivenessCheck<'a> {
                 node.status.state == NodeState::Ready && !self.liveness.is_in_contact(node.id);
             has_no_contact || (self.is_expected(node) && self.silence(node) * 2 >= self.down_limit)
         };
-        if self.state.nodes().any(|node| is_in_doubt(node)) { self.tick() } else { calm }
+        if self.state.nodes().any(|node| is_in_doubt(node)) {
+            return self.tick();
+        }
+        shoal_spawn::beat::next(calm).saturating_duration_since(self.now)
     }
 
     fn silence(&self, node: &Node) -> Duration {

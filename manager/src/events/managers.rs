@@ -33,7 +33,7 @@ pub(super) async fn follow(store: Store, consensus: Weak<dyn Consensus>, sink: A
             }
         }
         previous = Some(current);
-        tokio::time::sleep(POLL_PERIOD).await;
+        shoal_spawn::beat::pause(POLL_PERIOD).await;
     }
 }
 

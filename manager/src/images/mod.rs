@@ -263,7 +263,7 @@ impl Tracker {
                 () = tokio::time::sleep_until(next) => {
                     let manages = catalogue::is_manager(&self.context.store.view(), caller);
                     let period = if manages { MANAGER_ORDERS_PERIOD } else { WORKER_ORDERS_PERIOD };
-                    (next, earliest) = (Instant::now() + period, Instant::now() + ORDERS_PAUSE_MIN);
+                    (next, earliest) = (shoal_spawn::beat::next(period), Instant::now() + ORDERS_PAUSE_MIN);
                     let orders = self.with(|term, state, now_ms| term.orders(state, caller, now_ms));
                     match tokio::time::timeout(WORKER_ORDERS_PERIOD, stream.send(&orders)).await {
                         Ok(Ok(())) if orders.is_ok() => {}

@@ -154,7 +154,7 @@ impl NetFeeds {
         loop {
             match self.term() {
                 Some(term) => return term.inbox.has_failures.notified().await,
-                None => tokio::time::sleep(TERM_PERIOD).await,
+                None => shoal_spawn::beat::pause(TERM_PERIOD).await,
             }
         }
     }

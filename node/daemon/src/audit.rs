@@ -20,7 +20,7 @@ use shoal_model::id::ReceiverId;
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
 use shoal_model::{Network, NetworkId, NodeRole, Secret, SecretId, Timestamp, level};
-use shoal_spawn::AbortOnDropHandle;
+use shoal_spawn::{AbortOnDropHandle, beat};
 use shoal_wire::v1::audit::AuditOutcome;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -125,7 +125,7 @@ impl Audit {
     async fn send_all(&self) {
         let mut senders = BTreeMap::new();
         loop {
-            sleep(PERIOD).await;
+            beat::pause(PERIOD).await;
             let Ok((manager, node_id)) = self.lifecycle.state().require_manager() else { continue };
             let state = manager.store().view();
             let (Some(cluster), Some(node)) = (state.cluster(), state.node(node_id)) else {
@@ -161,7 +161,7 @@ impl Audit {
     async fn report(&self) {
         let mut backoff = Backoff::new(PERIOD, RETRY_PAUSE_MAX);
         loop {
-            sleep(backoff.next_pause()).await;
+            beat::pause(PERIOD).await;
             let Some((manager, node_id)) =
                 self.lifecycle.state().require_manager().ok().filter(|_| self.log.exists())
             else {
@@ -184,6 +184,7 @@ impl Audit {
             if let Err(err) = manager.control().answer(node_id, report.into()).await {
                 tracing::debug!(%err, "failed to report on the audit log");
             }
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -109,7 +109,7 @@ impl ClusterBackups<'_> {
     /// A trial stays due until its end is recorded, so a new leader makes it again.
     async fn try_out(&self, trial: Trial) {
         loop {
-            sleep(PERIOD).await;
+            shoal_spawn::beat::pause(PERIOD).await;
             let Some((manager, node_id)) = self.leader() else { continue };
             let state = manager.store().view();
             let Some(repository) = trial.due_in(&state) else { continue };
@@ -181,7 +181,7 @@ impl ClusterBackups<'_> {
     /// A backup stays wanted in the store until its end is recorded, so a new leader makes it again.
     async fn back_up(&self) {
         loop {
-            sleep(PERIOD).await;
+            shoal_spawn::beat::pause(PERIOD).await;
             let Some((manager, node_id)) = self.leader() else { continue };
             let state = manager.store().view();
             let request: ControlRequest = match wanted(&state) {

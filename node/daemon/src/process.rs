@@ -118,6 +118,7 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     // The modes of containers' roots and of built files must not depend on who started the daemon.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     roots::check_format(&config.options.engine.data_root)?;
+    shoal_spawn::beat::start();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
         .thread_name("shoal")

@@ -60,7 +60,7 @@ impl Reporter {
             let is_short = self.memory.look();
             self.lifecycle.agent().inspect(|agent| agent.describe_memory(is_short));
             self.of_machine();
-            sleep(PERIOD).await;
+            shoal_spawn::beat::pause(PERIOD).await;
         }
     }
 

@@ -49,7 +49,7 @@ pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
         if let Ok(shortage) = checked.await {
             context.report(|report| report.shortage = shortage);
         }
-        tokio::time::sleep(CHECK_PERIOD).await;
+        shoal_spawn::beat::pause(CHECK_PERIOD).await;
     }
 }
 

@@ -8,11 +8,10 @@ use super::types::{MeshOptions, MeshPeerStatus, MeshPlan, device_name};
 use crate::netd::{DevicePeer, DeviceSpec, DeviceStatus, PeerUpdate};
 use shoal_model::network::WireGuardDescription;
 use shoal_model::{NodeId, Version};
-use shoal_spawn::blocking;
+use shoal_spawn::{beat, blocking};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::MissedTickBehavior;
 
 /// How often peers are looked after.
 const TICK: Duration = Duration::from_secs(1);
@@ -93,15 +92,13 @@ impl Worker {
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Message>) {
         loop {
             let tick = if self.awaits_change() { TICK_DURING_CHANGE } else { TICK };
-            let mut timer = tokio::time::interval_at(tokio::time::Instant::now() + tick, tick);
-            timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
             tokio::select! {
                 message = queue.recv() => match message {
                     Some(message) => self.take(message).await,
                     None => return,
                 },
                 Ok(()) = self.netd.changed(), if self.backend.is_userspace() => self.remake().await,
-                _ = timer.tick() => self.look_after().await,
+                () = beat::pause(tick) => self.look_after().await,
             }
         }
     }

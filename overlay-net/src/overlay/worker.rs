@@ -477,8 +477,8 @@ pub(super) fn netlink() -> Result<rtnetlink::Handle, OverlayError> {
 }
 
 fn looks_every(period: Duration) -> Interval {
-    let mut looks = tokio::time::interval_at(Instant::now() + period, period);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut looks = tokio::time::interval_at(shoal_spawn::beat::next(period), period);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     looks
 }
 

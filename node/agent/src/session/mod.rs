@@ -16,11 +16,12 @@ use rand::{RngExt, SeedableRng};
 pub(crate) use search::Search;
 use shoal_model::NodeRole;
 use shoal_model::session::{HELD_LEASE, ManagerMessage, NodeMessage};
+use shoal_spawn::beat;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 /// A batch of statuses that is not acknowledged within this, times the slowdown, is sent again.
@@ -101,9 +102,7 @@ impl SessionLoop {
         searching: &mut Option<Searching>,
     ) -> Result<Open, SessionError> {
         let shared = Arc::clone(self.tasks.shared());
-        let mut volumes = tokio::time::interval(VOLUMES_PERIOD);
-        volumes.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        volumes.reset();
+        let mut volumes_at = beat::next(VOLUMES_PERIOD);
         loop {
             let report_timeout = open.batch.as_ref().map(|sent| sent.repeat_at);
             let doubtful_at = open.doubtful_at();
@@ -135,7 +134,8 @@ impl SessionLoop {
                         self.describe(open).await?;
                     }
                 }
-                _ = volumes.tick() => {
+                () = tokio::time::sleep_until(volumes_at) => {
+                    volumes_at = beat::next(VOLUMES_PERIOD);
                     let plugins = self.tasks.shared().runtime.volume_plugins();
                     if plugins != open.plugins || self.tasks.volumes().await != open.volumes {
                         self.describe(open).await?;

@@ -131,15 +131,16 @@ impl Open {
 
     pub(super) async fn heartbeat(&mut self, clock: &dyn AgentClock) -> Result<(), SessionError> {
         let now = Instant::now();
-        if self.silence(now) >= self.heartbeat_period * SILENT_PERIODS_MAX {
+        let patience = (self.heartbeat_period * SILENT_PERIODS_MAX).saturating_sub(self.silence(now));
+        if patience.is_zero() {
             return Err(SessionError::Unanswered);
         }
-        let wait = if self.confirmed {
-            self.heartbeat_period
+        let next = if self.confirmed {
+            shoal_spawn::beat::next(self.heartbeat_period)
         } else {
-            self.heartbeat_period / FIRST_HEARTBEATS_PER_PERIOD
+            now + self.heartbeat_period / FIRST_HEARTBEATS_PER_PERIOD
         };
-        self.heartbeat_at = now + wait;
+        self.heartbeat_at = next.min(now + patience);
         self.sequence += 1;
         let sequence = self.sequence;
         self.asked.push(Asked { sequence, at: now, boottime_ns: clock.boottime_ns() });

@@ -149,7 +149,7 @@ async fn follow_btrfs(node: Arc<Context>, member: Arc<Member>) {
         if matches!(support, BtrfsSupport::Image | BtrfsSupport::Native) {
             return;
         }
-        tokio::time::sleep(BTRFS_PROBE_PERIOD).await;
+        shoal_spawn::beat::pause(BTRFS_PROBE_PERIOD).await;
     }
 }
 
@@ -157,7 +157,7 @@ async fn follow_btrfs(node: Arc<Context>, member: Arc<Member>) {
 async fn follow_programs(node: Arc<Context>, member: Arc<Member>) {
     while let Some(programs) = node.machine.programs() {
         member.agent.describe_programs(Some(programs));
-        tokio::time::sleep(PROGRAMS_PROBE_PERIOD).await;
+        shoal_spawn::beat::pause(PROGRAMS_PROBE_PERIOD).await;
     }
 }
 

@@ -65,7 +65,7 @@ impl DiskWatch {
                     }
                 }
             }
-            tokio::time::sleep(WATCH_PERIOD).await;
+            shoal_spawn::beat::pause(WATCH_PERIOD).await;
         }
     }
 

@@ -138,7 +138,7 @@ fn files(dir: &Path) -> Result<Vec<PathBuf>> {
 async fn keep_filter(local: LocalNet, _presence: Presence) {
     let mut failing = false;
     loop {
-        tokio::time::sleep(CHECK_PERIOD).await;
+        shoal_spawn::beat::pause(CHECK_PERIOD).await;
         let checked = local.check_and_repair().await;
         match &checked {
             Ok(differences) if !differences.is_empty() => tracing::warn!(
@@ -157,7 +157,7 @@ async fn keep_filter(local: LocalNet, _presence: Presence) {
 async fn follow_firewall(firewall: FirewallController) {
     let mut failing = false;
     loop {
-        tokio::time::sleep(FIREWALL_PERIOD).await;
+        shoal_spawn::beat::pause(FIREWALL_PERIOD).await;
         let firewall = firewall.clone();
         let Ok(followed) = shoal_spawn::spawn_blocking(move || firewall.follow()).await else {
             return;
