@@ -12,7 +12,8 @@ use std::time::Duration;
 /// Peers that are probed at the full rate; with more of them all times grow, so that the number of packets does not.
 const PEERS_AT_FULL_RATE: u32 = 200;
 
-/// Peers that are probed together, once per period, during a rest. A node with no more peers than this never rests.
+/// Peers that are probed together, which saves wake-ups. During a rest, only so many are probed in each period, so a
+/// node with no more peers than this never rests.
 const PEERS_PER_TURN: u32 = 4;
 /// A rest begins when there has been neither traffic nor a missing answer for this long.
 const REST_AFTER: Duration = Duration::from_secs(5);
@@ -146,19 +147,18 @@ impl Detector {
 
     /// Makes exactly `peers` the peers. Those that were known keep their history, unless their address changed.
     pub fn set_peers(&mut self, now: Duration, peers: &BTreeMap<NodeId, Ipv4Addr>) {
-        if !self.peers.iter().map(|(id, peer)| (id, &peer.address)).eq(peers) {
-            self.stir(now);
+        if self.peers.iter().map(|(id, peer)| (id, &peer.address)).eq(peers) {
+            return;
         }
+        self.stir(now);
         self.peers.retain(|id, peer| peers.get(id) == Some(&peer.address));
         self.options = self.asked.for_peers(peers.len());
-        let count = u32::try_from(peers.len()).unwrap_or(u32::MAX).max(1);
-        for (place, (id, address)) in (0u32..).zip(peers) {
-            self.peers.entry(*id).or_insert_with(|| Peer {
+        for (turn, (id, address)) in first_turns(now, self.options.period, peers.len()).zip(peers) {
+            let peer = self.peers.entry(*id).or_insert_with(|| Peer {
                 address: *address,
                 heard_at: now,
                 ever_heard: false,
-                // Spread over the period, so that many peers are not probed in one burst.
-                next_at: now + self.options.period * (place % count) / count,
+                next_at: turn,
                 waits_since: None,
                 open: VecDeque::new(),
                 suspect: false,
@@ -168,6 +168,7 @@ impl Detector {
                 answered: 0,
                 sizes: SizeSearch::new(now),
             });
+            peer.next_at = peer.next_at.min(turn);
         }
     }
 
@@ -228,9 +229,9 @@ impl Detector {
         if !std::mem::take(&mut self.rests) {
             return;
         }
-        let count = u32::try_from(self.peers.len()).unwrap_or(u32::MAX).max(1);
-        for (place, peer) in (0u32..).zip(self.peers.values_mut()) {
-            peer.next_at = now + self.options.period * place / count;
+        let turns = first_turns(now, self.options.period, self.peers.len());
+        for (turn, peer) in turns.zip(self.peers.values_mut()) {
+            peer.next_at = turn;
             peer.heard_at = peer.next_at.saturating_sub(self.options.period);
         }
     }
@@ -238,8 +239,9 @@ impl Detector {
     /// The probes that are due.
     pub fn tick(&mut self, now: Duration) -> Vec<Ping> {
         self.forgive_own_pause(now);
-        let is_late =
-            |peer: &Peer| peer.waits_since.is_some_and(|at| now >= at + self.asked.doubt_after());
+        let is_late = |peer: &Peer| {
+            peer.waits_since.is_some_and(|at| now >= at + self.asked.doubt_after())
+        };
         if self.rests && self.peers.values().any(|peer| !peer.suspect && is_late(peer)) {
             self.stir(now);
         }
@@ -388,6 +390,13 @@ impl Detector {
             }
         }
     }
+}
+
+/// When each of `count` peers is probed first. The turns are spread over the period, so that many peers are not probed in
+/// one burst.
+fn first_turns(now: Duration, period: Duration, count: usize) -> impl Iterator<Item = Duration> {
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    (0..count).map(move |place| now + period * (place - place % PEERS_PER_TURN) / count)
 }
 
 impl Peer {

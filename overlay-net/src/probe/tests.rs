@@ -323,3 +323,24 @@ fn a_resting_node_that_is_cut_off_suspects_nobody() {
     }
     assert!(story.detector.doubts_itself());
 }
+
+#[test]
+fn four_peers_share_one_timer_although_they_came_one_after_another() {
+    let (mut detector, mut now) = (Detector::new(DetectorOptions::default()), Duration::ZERO);
+    let turn = |detector: &mut Detector, now| {
+        for ping in detector.tick(now) {
+            detector.answer(now, ping.address, ping.sequence);
+        }
+    };
+    for count in 1..=4 {
+        now += Duration::from_millis(30);
+        detector.set_peers(now, &(1..=count).map(|peer| (node(peer), address(peer))).collect());
+        turn(&mut detector, now);
+    }
+    let start = now;
+    for _ in 0..5 {
+        now = detector.next_at(now).unwrap();
+        turn(&mut detector, now);
+    }
+    assert_eq!(now - start, Duration::from_secs(1), "five wake-ups in a second");
+}

@@ -131,7 +131,8 @@ impl Open {
 
     pub(super) async fn heartbeat(&mut self, clock: &dyn AgentClock) -> Result<(), SessionError> {
         let now = Instant::now();
-        let patience = (self.heartbeat_period * SILENT_PERIODS_MAX).saturating_sub(self.silence(now));
+        let patience =
+            (self.heartbeat_period * SILENT_PERIODS_MAX).saturating_sub(self.silence(now));
         if patience.is_zero() {
             return Err(SessionError::Unanswered);
         }
