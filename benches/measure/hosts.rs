@@ -71,18 +71,37 @@ impl Hosts {
         self.wait_whole().await
     }
 
-    /// Replaces the daemons of the first hosts by a Docker Swarm. Returns its manager.
-    pub(crate) async fn become_swarm(&mut self, count: u8, registry: &str) -> Result<Api> {
+    /// Replaces the daemon of a host by dockerd, which may pull from `registry` without TLS.
+    pub(crate) async fn become_docker(&mut self, name: &str, registry: &str) -> Result<Api> {
         let start = r#"mount -t tmpfs tmpfs /run; mkdir -p /etc/docker; mount -t tmpfs tmpfs /etc/docker
             /usr/sbin/dockerd --data-root "$0/docker" --exec-root /run/docker -H "unix://$0/docker.sock" --insecure-registry $1 \
                 --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$2" >"$0/dockerd.log" 2>&1 </dev/null &
             for try in $(seq 600); do docker -H "unix://$0/docker.sock" version >/dev/null 2>&1 && exit; sleep 0.1; done
             tail "$0/dockerd.log" >&2; exit 1"#;
+        let host = self.cluster.host_mut(name)?;
+        host.stop_daemon().await?;
+        let dir = host.dir.display().to_string();
+        host.run(["sh", "-ec", start, &dir, registry, &host.cgroup_parent]).await?;
+        Ok(Api::new(host.dir.join("docker.sock")))
+    }
+
+    /// Gives the dockerd of a host the files of [`IMAGE`], as an image with this name.
+    pub(crate) async fn import_into_docker(&self, name: &str, image: &str) -> Result<()> {
+        let host = self.host(name)?;
+        let socket = format!("unix://{}/docker.sock", host.dir.display());
+        let archive = self.dir.path().join("busybox.tar").display().to_string();
+        host.run(["docker", "-H", &socket, "import", &archive, image]).await?;
+        Ok(())
+    }
+
+    /// Replaces the daemons of the first hosts by a Docker Swarm. Returns its manager.
+    pub(crate) async fn become_swarm(&mut self, count: u8, registry: &str) -> Result<Api> {
         let mut join = "init".to_owned();
-        for host in self.cluster.state.hosts.iter_mut().take(count.into()) {
-            host.stop_daemon().await?;
+        let first = self.cluster.state.hosts.iter().take(count.into());
+        for name in first.map(|host| host.name.clone()).collect::<Vec<_>>() {
+            self.become_docker(&name, registry).await?;
+            let host = self.host(&name)?;
             let dir = host.dir.display().to_string();
-            host.run(["sh", "-ec", start, &dir, registry, &host.cgroup_parent]).await?;
             let line = format!(
                 "docker -H unix://{dir}/docker.sock swarm {join} --advertise-addr {}",
                 host.address

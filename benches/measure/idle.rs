@@ -77,7 +77,7 @@ async fn with_service(hosts: &Hosts) -> Result<Vec<f64>> {
 }
 
 /// The percentage of a core that each host uses once it has come to rest.
-async fn shares(hosts: &Hosts) -> Result<Vec<f64>> {
+pub(crate) async fn shares(hosts: &Hosts) -> Result<Vec<f64>> {
     tokio::time::sleep(REST).await;
     let mut processes = Vec::new();
     for host in &hosts.cluster.state.hosts {

@@ -20,6 +20,7 @@
 //! cargo xtask bench access [ROUNDS]     a deployer's requests beside an admin's, with 1,000 grants; needs curl
 //! cargo xtask bench agents [AGENTS]     5,000 agents with 150,000 tasks but no containers; then the leader is killed
 //! cargo xtask bench idle [five|growing] CPU time of five idle nodes beside Swarm's, and of each of 5, 15 and 30
+//! cargo xtask bench nomad [TIMES]       one node beside Nomad with dockerd: at rest, and starting 1, 10 and 50 tasks
 //! cargo xtask bench growth [TIMES]      a new service and a new task, beside 10, 1,000 and 3,000 services
 //! cargo xtask bench netstate [SERVICES] a change of one of 1,000 services, until it is in force on every node
 //! ```
@@ -28,6 +29,7 @@
 //! * `SHOAL_BENCH_SWARM`: sockets of the nodes of a Docker Swarm, with commas between; the first one is a manager's.
 //!   `SHOAL_BENCH_SWARM_IMAGE`: id of an image with `sleep` that all of them have.
 //! * `SHOAL_BENCH_DOCKER`: socket of a dockerd that has the image `busybox`.
+//! * `SHOAL_BENCH_NOMAD`: the program `nomad`, which the measurement starts itself. xtask takes it from conda-forge.
 //! * `SHOAL_BENCH_BUILDAH`: command line up to and with `build`; it has the image `busybox`.
 //! * `SHOAL_BENCH_PODMAN`: command line up to and without `run`; it has the image `busybox`.
 //!
@@ -54,6 +56,7 @@ mod images;
 mod lookups;
 mod memory;
 mod netstate;
+mod nomad;
 mod overlay;
 mod pairs;
 mod run;
@@ -101,6 +104,7 @@ async fn main() -> Result<()> {
         "lookups" => lookups::measure(times).await?,
         "agents" => agents::measure(times).await?,
         "idle" => idle::measure(part).await?,
+        "nomad" => nomad::measure(times).await?,
         "growth" => growth::measure(times).await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,

@@ -75,6 +75,8 @@ usage: cargo xtask COMMAND
                    idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
+  bench nomad [TIMES]
+                   one node beside Nomad, at rest and starting tasks (installs it; needs dockerd)
   bench dashboard  the dashboard in Chromium, with 10,000 tasks and with 5,000 lines of log a second
   bench proxy [ROUNDS]
                    the HTTPS proxy beside Caddy, Traefik and HAProxy (installs them)
@@ -222,6 +224,7 @@ fn main() -> ExitCode {
         ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
         ["bench", "volumes", args @ ..] => bench_script("volumes", &[("rsync", "rsync")], args),
         ["bench", "trips", args @ ..] => bench_script("trips", &[("python3", "python3")], args),
+        ["bench", "nomad", times @ ..] => report::beside_nomad(times),
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),

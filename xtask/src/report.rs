@@ -5,6 +5,7 @@
 
 use crate::commands::{cargo, example, root, run};
 use crate::machine::require_root;
+use crate::tools;
 use anyhow::{Context, Result, ensure};
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -23,6 +24,9 @@ const ROWS: &[Row] = &[
     ("stack", "Remove them", "stack remove", "ms", "swarm"),
     ("updates 10", "Update 10 replicas under load", "update of 10, dnsrr", "ms", "swarm"),
     ("updates 100", "Update 100 replicas under load", "update of 100, dnsrr", "ms", "swarm"),
+    ("nomad", "Start 1 task on one node", "start 1 on one node", "ms", "nomad"),
+    ("nomad", "Start 10 tasks on one node", "start 10 on one node", "ms", "nomad"),
+    ("nomad", "Start 50 tasks on one node", "start 50 on one node", "ms", "nomad"),
     ("run", "Run and remove a container", "run --rm --network bridge busybox:latest true", "ms", "docker"),
     ("run", "Run a command in a container", "exec sleeper true", "ms", "docker"),
     ("run", "Start 100 containers", "starts up to 100", "per s", "docker"),
@@ -34,6 +38,8 @@ const ROWS: &[Row] = &[
     ("overlay traffic", "TCP between two hosts", "TCP, 1 stream", "Mbit/s", "wireguard-go"),
     ("overlay traffic", "TCP, rival not encrypted", "TCP, 1 stream", "Mbit/s", "swarm"),
     ("idle five", "CPU of five idle nodes", "five idle nodes", "%", "swarm"),
+    ("nomad", "CPU of one idle node", "CPU of one idle node", "%", "nomad"),
+    ("nomad", "Memory of one idle node", "memory of one idle node", "MiB", "nomad"),
     ("failover", "Replace the tasks of a dead worker", "worker, Kill", "ms", ""),
     ("failover", "Write again after the leader dies", "leader, Kill", "ms", ""),
     ("run", "Memory of an idle daemon", "daemon of worker1, 0 containers on worker1", "MiB", ""),
@@ -53,6 +59,9 @@ pub(crate) fn measure_and_write() -> Result<()> {
             file("md").display()
         );
     }
+    let nomad = tools::nomad();
+    run(Command::new(&nomad).arg("version"))
+        .context("install micromamba, or set SHOAL_BENCH_NOMAD")?;
     let program = measurer()?;
     let raw = root().join("target/figures.tsv");
     std::fs::write(&raw, "")?;
@@ -60,12 +69,13 @@ pub(crate) fn measure_and_write() -> Result<()> {
     for (bench, ..) in ROWS.iter().filter(|row| done.insert(row.0)) {
         run(Command::new(program.get_program())
             .args(bench.split(' '))
+            .env("SHOAL_BENCH_NOMAD", &nomad)
             .env("SHOAL_BENCH_FIGURES", &raw))?;
     }
     let results = std::fs::read_to_string(raw)?;
     let describe = r#"echo "All figures are from one run on $(date -I): $(nproc) ×$(grep -m1 'model name' /proc/cpuinfo | cut -d: -f2),"\
-        "Linux $(uname -r), $(/usr/sbin/dockerd --version).""#;
-    let machine = Command::new("sh").args(["-c", describe]).output()?.stdout;
+        "Linux $(uname -r), $(/usr/sbin/dockerd --version), $("$0" version | head -n 1).""#;
+    let machine = Command::new("sh").args(["-c", describe]).arg(nomad).output()?.stdout;
     let mut kept = format!("# {}", String::from_utf8_lossy(&machine));
     for (_, _, what, _, rival) in ROWS {
         for who in ["shoal", *rival].into_iter().filter(|who| !who.is_empty()) {
@@ -76,20 +86,27 @@ pub(crate) fn measure_and_write() -> Result<()> {
     write()
 }
 
-/// Writes the table and the chart from `measurements.tsv`.
+/// Runs only the benchmark beside Nomad.
+pub(crate) fn beside_nomad(times: &[&str]) -> Result<()> {
+    run(measurer()?.arg("nomad").args(times).env("SHOAL_BENCH_NOMAD", tools::nomad()))
+}
+
+/// Writes the table and the chart from `measurements.tsv`. Rows that are newer than that file are left out.
 pub(crate) fn write() -> Result<()> {
     let results = std::fs::read_to_string(file("tsv"))?;
     let mut table =
         "| what | Shoal | rival | ratio | `cargo xtask bench …` |\n|---|--:|---|--:|---|\n"
             .to_owned();
     let mut bars = Vec::new();
-    for (bench, title, what, unit, rival) in ROWS {
+    let is_measured = |what| results.lines().any(|line| line.split('\t').next() == Some(what));
+    for (bench, title, what, unit, rival) in ROWS.iter().filter(|row| is_measured(row.2)) {
         let ours = figure(&results, what, "shoal")?;
         let mut comparison = " | ".to_owned();
         if !rival.is_empty() {
             let name = shown_name(rival);
             let theirs = figure(&results, what, rival)?;
-            let ratio = if matches!(*unit, "ms" | "%") { theirs / ours } else { ours / theirs };
+            let ratio =
+                if matches!(*unit, "ms" | "%" | "MiB") { theirs / ours } else { ours / theirs };
             comparison = format!("{name}: {} | {}", shown(theirs, unit), shown_ratio(ratio));
             bars.push((format!("{title} ({name})"), ratio));
         }
@@ -114,6 +131,7 @@ fn figure(results: &str, what: &str, who: &str) -> Result<f64> {
 fn shown_name(rival: &str) -> &str {
     match rival {
         "swarm" => "Swarm",
+        "nomad" => "Nomad",
         "docker" => "Docker",
         "docker, BuildKit" => "BuildKit",
         other => other,
@@ -124,6 +142,7 @@ fn shown(value: f64, unit: &str) -> String {
     match unit {
         "ms" if value >= 1_000.0 => format!("{:.1} s", value / 1_000.0),
         _ if value >= 90.0 => format!("{value:.0} {unit}"),
+        "%" if value < 1.0 => format!("{value:.2} %"),
         _ => format!("{value:.1} {unit}"),
     }
 }

@@ -59,6 +59,12 @@ pub(crate) fn prometheus() -> PathBuf {
     from_conda_forge("prometheus", "2.34.0", "prometheus").unwrap_or_else(|| "prometheus".into())
 }
 
+/// The path of the Nomad that benchmarks run beside Shoal, unless `SHOAL_BENCH_NOMAD` names another one.
+pub(crate) fn nomad() -> PathBuf {
+    let named = std::env::var_os("SHOAL_BENCH_NOMAD").map(PathBuf::from);
+    named.or_else(|| from_conda_forge("nomad", "1.11.3", "nomad")).unwrap_or_else(|| "nomad".into())
+}
+
 fn todays(name: &str, version: &str, package: &str) -> Result<PathBuf> {
     from_conda_forge(name, version, name)
         .map_or_else(|| from_go(name, &format!("{package}@v{version}")), Ok)

@@ -1,6 +1,6 @@
 //! Networks across hosts: speed, updates under load, and how soon every node knows.
 
-mod place;
+pub(crate) mod place;
 mod polite;
 pub(crate) mod release;
 mod requests;
