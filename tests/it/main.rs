@@ -28,6 +28,7 @@ mod deployments;
 mod dns_records;
 mod docker;
 mod doctor;
+mod endurance;
 mod escape;
 mod failover;
 mod far_client;

@@ -49,6 +49,8 @@ usage: cargo xtask COMMAND
   escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
+  endurance [MINUTES]
+                   releases and requests on three hosts, for two hours by default; fails if memory, descriptors or disks grow
   upgrade [COMMIT] five hosts under load go on to a made-up next version; with COMMIT, also from it to this checkout
                    and back
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
@@ -209,6 +211,7 @@ fn main() -> ExitCode {
         ["fast", filters @ ..] => fast(filters),
         ["escape"] => test(&Tests::named(&["escape::"])),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
+        ["endurance", minutes @ ..] if minutes.len() <= 1 => endurance(minutes),
         ["upgrade"] => upgrade(None),
         ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),
@@ -375,13 +378,22 @@ fn upgrade(commit: Option<&str>) -> Result<()> {
 }
 
 fn soak(numbers: &[&str]) -> Result<()> {
+    lasting_test("soak::root_", &["SHOAL_SOAK_MINUTES", "SHOAL_SOAK_SEED"], numbers)
+}
+
+fn endurance(minutes: &[&str]) -> Result<()> {
+    lasting_test("endurance::root_hours_", &["SHOAL_ENDURANCE_MINUTES"], minutes)
+}
+
+/// Runs an ignored test that takes its length and other numbers from these variables.
+fn lasting_test(name: &str, variables: &[&str], numbers: &[&str]) -> Result<()> {
     if let Some(bad) = numbers.iter().find(|number| number.parse::<u64>().is_err()) {
-        bail!("`{bad}` is not a whole number: use `cargo xtask soak [MINUTES] [SEED]`");
+        bail!("`{bad}` is not a whole number: `cargo xtask` shows the usage");
     }
     require_root()?;
     install_packages(&[])?;
-    let mut command = Suite::build()?.command_in_turn(&Tests::named(&["soak::root_"]))?;
-    run(command.envs(["SHOAL_SOAK_MINUTES", "SHOAL_SOAK_SEED"].into_iter().zip(numbers)))
+    let mut command = Suite::build()?.command_in_turn(&Tests::named(&[name]))?;
+    run(command.envs(variables.iter().zip(numbers)))
 }
 
 fn fast(filters: &[&str]) -> Result<()> {

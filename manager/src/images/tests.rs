@@ -53,7 +53,11 @@ fn cluster(label: &str) -> State {
         slot: 0,
         ..testing::task_of(TaskId::from_bits(1), &service)
     };
-    let service = Service { previous_spec: Some(Box::new(spec(b'o'))), ..service };
+    let mut service = Service { previous_spec: Some(Box::new(spec(b'o'))), ..service };
+    let (created_at, rollout) = (Timestamp(0), Rollout::Completed);
+    let first =
+        SpecVersion { number: 1, created_at, author: None, rollout, spec: spec(b'h').into() };
+    service.history.push(first, created_at);
     objects.extend([Object::Service(Box::new(service)), Object::Task(Box::new(task))]);
     let mut state = State::new();
     let actions = objects.into_iter().map(StoreAction::Create).collect();
