@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 /// Longest wait between two looks at the wall clock, which may be set while the loop waits.
-const LOOK_PERIOD: Duration = Duration::from_secs(600);
+const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Wait after the first failed attempt; doubles up to [`RETRY_DELAY_MAX`].
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
