@@ -16,6 +16,8 @@ const BEGIN: Duration = Duration::from_secs(1_800_000_000);
 pub struct SimulatedClock {
     offset_ns: Arc<AtomicI64>,
     skipped_s: Arc<AtomicU64>,
+    /// The part of the skipped time that the leader's loops know to have passed.
+    leapt_s: Arc<AtomicU64>,
 }
 
 impl SimulatedClock {
@@ -27,6 +29,12 @@ impl SimulatedClock {
     /// Moves the right time forward.
     pub fn skip(&self, time: Duration) {
         self.skipped_s.fetch_add(time.as_secs(), Ordering::SeqCst);
+    }
+
+    /// As [`Self::skip`], but the leader's loops take it for time that has passed, and not for a jump of the clock.
+    pub(crate) fn leap(&self, time: Duration) {
+        self.skip(time);
+        self.leapt_s.fetch_add(time.as_secs(), Ordering::SeqCst);
     }
 
     /// Makes the wall clock right again.
@@ -48,6 +56,10 @@ fn elapsed() -> Duration {
 impl WallClock for SimulatedClock {
     fn now(&self) -> Timestamp {
         self.wall()
+    }
+
+    fn skipped(&self) -> Duration {
+        Duration::from_secs(self.leapt_s.load(Ordering::SeqCst))
     }
 }
 

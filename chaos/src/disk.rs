@@ -243,6 +243,10 @@ impl RecordDisk {
         *self.lock() = None;
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.lock().as_ref().map_or(0, Vec::len)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
         self.0.lock()
     }

@@ -85,6 +85,8 @@ struct State {
     stops: Vec<(TaskId, Ending)>,
     /// Counts starts and ends.
     changes: u64,
+    /// How many containers of each service have started.
+    starts: BTreeMap<ServiceId, u64>,
 }
 
 /// The engine of one machine. Clones share it.
@@ -168,6 +170,11 @@ impl FakeEngine {
         self.state.borrow().changes
     }
 
+    /// How many containers of the service have started here.
+    pub(crate) fn starts_of(&self, service: ServiceId) -> u64 {
+        self.state.borrow().starts.get(&service).copied().unwrap_or(0)
+    }
+
     /// Tasks whose running container was stopped or removed since the last call.
     pub fn take_stops(&self) -> Vec<(TaskId, Ending)> {
         if self.state.borrow().stops.is_empty() {
@@ -209,22 +216,26 @@ impl FakeEngine {
 
     /// The program of the `choice`th running container fails.
     pub fn fail_one(&self, choice: usize) {
-        let running: Vec<ContainerId> = {
-            let state = self.state.borrow();
-            let all = state.containers.iter();
-            all.filter(|(_, one)| one.is_running()).map(|(id, _)| *id).collect()
-        };
+        let running = self.select(Container::is_running);
         if let Some(chosen) = running.get(choice % running.len().max(1)) {
             self.end(*chosen, exit(1), "failed");
         }
     }
 
+    /// The programs of this service have done their work.
+    pub(crate) fn complete(&self, service: ServiceId) {
+        for id in self.select(|one| one.service_id == service) {
+            self.end(id, exit(0), "completed");
+        }
+    }
+
+    fn select(&self, which: impl Fn(&Container) -> bool) -> Vec<ContainerId> {
+        let state = self.state.borrow();
+        state.containers.iter().filter(|(_, one)| which(one)).map(|(id, _)| *id).collect()
+    }
+
     fn interrupt(&self, which: impl Fn(&Container) -> bool, exit: &Exit, why: &str) {
-        let chosen: Vec<ContainerId> = {
-            let state = self.state.borrow();
-            state.containers.iter().filter(|(_, one)| which(one)).map(|(id, _)| *id).collect()
-        };
-        for id in chosen {
+        for id in self.select(which) {
             self.end(id, Exit { interrupted: true, ..exit.clone() }, why);
         }
     }
@@ -354,6 +365,7 @@ impl TaskRuntime for FakeEngine {
             }
             one.phase = ContainerPhase::Running(running.clone());
             state.changes += 1;
+            *state.starts.entry(one.service_id).or_default() += 1;
             let task = one.task_id;
             self.trace.note(format_args!("node{} container of {task} runs", self.node));
         });

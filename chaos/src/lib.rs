@@ -7,6 +7,7 @@
 //! Nothing here starts a thread or asks the machine for the time.
 //!
 //! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has recovered.
+//! * [`simulate_days`]: a year without faults, in which nothing may grow or expire.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
 //! * [`checks`]: conditions that must hold at every instant, or at the end.
 //! * [`Milestone`]: what every run must reach.
@@ -40,6 +41,7 @@ mod trace;
 mod volume_disk;
 mod volumes;
 mod world;
+mod year;
 
 pub use clock::{SeededIds, SimulatedClock};
 pub use disk::{MemoryDisk, RecordDisk};
@@ -51,3 +53,4 @@ pub use register::Register;
 pub use simulation::{Failure, Summary, simulate};
 pub use trace::Trace;
 pub use world::{CANDIDATES, NODES, World};
+pub use year::simulate_days;

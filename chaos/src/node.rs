@@ -1,4 +1,4 @@
-//! The daemon on a simulated machine, and the administrator who runs `init`, `join` and `leave` there.
+//! The daemon on a simulated machine, and the administrator who runs `init`, `join`, `unlock` and `leave` there.
 
 use crate::disk::INJECTED;
 use crate::machine::SimulatedMachine;
@@ -26,37 +26,39 @@ const SNAPSHOT_INTERVAL_ENTRIES: u64 = 100;
 /// # Errors
 /// Nothing ends it.
 pub(crate) async fn run(world: World, number: u64) -> Result<(), Box<dyn Error>> {
+    while !run_daemon(&world, number, founding).await {}
+    std::future::pending().await
+}
+
+/// Runs one daemon from its start to its shutdown. Returns whether it was told to restart. `founding` has the settings
+/// with which the first node makes the cluster.
+pub(crate) async fn run_daemon(world: &World, number: u64, founding: fn() -> InitOptions) -> bool {
     let machine = world.machine(number);
-    loop {
-        world.trace().note(format_args!("node{number} starts"));
-        let options = NodeOptions {
-            data_root: machine.data_root.clone(),
-            listen: addr(number),
-            advertise: None,
-            hostname: host(number),
-            engine_labels: Vec::new(),
-            bulk_port: None,
-            generic_resources: Default::default(),
-        };
-        let daemon =
-            Lifecycle::open(options, Arc::new(SimulatedMachine::new(world.clone(), number)));
-        world.set_daemon(number, daemon.clone());
-        let planned = tokio::select! {
-            () = machine.restart.notified() => true,
-            () = administer(&world, number, &daemon) => false,
-        };
-        world.forget_daemon(number);
-        daemon.shutdown().await;
-        machine.overlay.daemon_gone();
-        world.trace().note(format_args!("node{number} is about to restart"));
-        if planned {
-            return std::future::pending().await;
-        }
-    }
+    world.trace().note(format_args!("node{number} starts"));
+    let options = NodeOptions {
+        data_root: machine.data_root.clone(),
+        listen: addr(number),
+        advertise: None,
+        hostname: host(number),
+        engine_labels: Vec::new(),
+        bulk_port: None,
+        generic_resources: Default::default(),
+    };
+    let daemon = Lifecycle::open(options, Arc::new(SimulatedMachine::new(world.clone(), number)));
+    world.set_daemon(number, daemon.clone());
+    let planned = tokio::select! {
+        () = machine.restart.notified() => true,
+        () = administer(world, number, &daemon, founding) => false,
+    };
+    world.forget_daemon(number);
+    daemon.shutdown().await;
+    machine.overlay.daemon_gone();
+    world.trace().note(format_args!("node{number} is about to restart"));
+    planned
 }
 
 /// Returns when the daemon needs a restart: a manager stays stopped after a failed sync.
-async fn administer(world: &World, number: u64, daemon: &Lifecycle) {
+async fn administer(world: &World, number: u64, daemon: &Lifecycle, founding: fn() -> InitOptions) {
     let now = world.machine(number).clock.now();
     if let Some(old) = world.identity(number).filter(|old| renewal::due(old, 1.0) < now) {
         world.with_plan(|plan| plan.overdue.insert(old.certificate_der().to_vec()));
@@ -69,7 +71,11 @@ async fn administer(world: &World, number: u64, daemon: &Lifecycle) {
     };
     loop {
         let local = daemon.local();
-        if local.state != LocalState::Inactive {
+        if local.state == LocalState::Locked {
+            if let Some(key) = world.with_plan(|plan| plan.unlock_key.clone()) {
+                note("unlock", daemon.unlock(key).await);
+            }
+        } else if local.state != LocalState::Inactive {
             if world.must_leave(number) {
                 note("leave", daemon.leave(false).await);
             }

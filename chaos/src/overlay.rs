@@ -24,6 +24,7 @@ struct Kernel {
     state: Arc<NetState>,
     /// The daemon lives and has a lease.
     live: bool,
+    key_rotations: u64,
     random: StdRng,
 }
 
@@ -37,6 +38,7 @@ impl FakeOverlay {
         Self(Arc::new(Mutex::new(Kernel {
             state: Arc::default(),
             live: false,
+            key_rotations: 0,
             random: StdRng::seed_from_u64(seed),
         })))
     }
@@ -48,6 +50,11 @@ impl FakeOverlay {
     /// The applied state.
     pub fn state(&self) -> Arc<NetState> {
         Arc::clone(&self.lock().state)
+    }
+
+    /// How often the node has been told to make a new key.
+    pub(crate) fn key_rotations(&self) -> u64 {
+        self.lock().key_rotations
     }
 
     /// New connections go to that task, and nothing says that they must not.
@@ -95,6 +102,7 @@ impl NetworkSink for FakeOverlay {
     }
 
     async fn rotate_key(&self) -> Result<(), SinkError> {
+        self.lock().key_rotations += 1;
         Ok(())
     }
 }

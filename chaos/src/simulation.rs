@@ -9,6 +9,7 @@ use crate::{Trace, client, entrance, node, operator, rebalancing, stacks};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
+use tempfile::TempDir;
 use turmoil::Sim;
 
 /// Simulated time without a fault before the first one.
@@ -145,25 +146,35 @@ async fn run_users(world: World) -> turmoil::Result {
     Ok(())
 }
 
+/// A folder for the real files of all nodes.
+pub(crate) fn data_roots(seed: u64) -> Result<TempDir, Failure> {
+    tempfile::tempdir().map_err(|err| Failure {
+        seed,
+        what: vec![format!("failed to create the data roots: {err}")],
+    })
+}
+
+/// A simulated network without hosts, whose time passes in steps of `step` for `duration` at most.
+pub(crate) fn network<'s>(seed: u64, step: Duration, duration: Duration) -> Sim<'s> {
+    turmoil::Builder::new()
+        .rng_seed(seed)
+        .enable_random_order()
+        .tick_duration(step)
+        .min_message_latency(Duration::from_millis(1))
+        .max_message_latency(Duration::from_millis(10))
+        .tcp_capacity(SOCKET_MESSAGES)
+        .simulation_duration(duration)
+        .build()
+}
+
 /// Runs one seed. `trace` collects what happens.
 ///
 /// # Errors
 /// A rule was broken, a [`Milestone`] was not reached, or the cluster did not become well after the faults.
 pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
-    let folder = tempfile::tempdir().map_err(|err| Failure {
-        seed,
-        what: vec![format!("failed to create the data roots: {err}")],
-    })?;
+    let folder = data_roots(seed)?;
     let world = World::new(seed, trace, folder.path());
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .enable_random_order()
-        .tick_duration(STEP)
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(10))
-        .tcp_capacity(SOCKET_MESSAGES)
-        .simulation_duration(DURATION)
-        .build();
+    let mut sim = network(seed, STEP, DURATION);
     for number in 1..=NODES {
         let world = world.clone();
         sim.host(host(number), move || node::run(world.clone(), number));

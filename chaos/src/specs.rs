@@ -28,7 +28,7 @@ pub(crate) fn volume_mount(name: String) -> Mount {
     }
 }
 
-/// The route for `HOST[/PATH]`. It has no TLS, because no certificate can be ordered here.
+/// The route for `HOST[/PATH]`. It has no TLS.
 pub(crate) fn route(key: &str) -> RouteSpec {
     RouteSpec {
         key: key.parse().expect("the simulation makes only valid hosts and paths"),

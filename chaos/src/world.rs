@@ -9,6 +9,7 @@ use shoal_daemon::Lifecycle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::Leadership;
 use shoal_manager::store::State;
+use shoal_model::cluster::UnlockKey;
 use shoal_model::{Labels, NodeId, NodeRole, ServiceId};
 use shoal_transport::{Identity, IdentityHandle};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,8 @@ pub(crate) struct Plan {
     pub(crate) leaving: BTreeSet<NodeId>,
     /// Certificates that were due for renewal when their daemon started.
     pub(crate) overdue: BTreeSet<Vec<u8>>,
+    /// The key that the administrator has last received.
+    pub(crate) unlock_key: Option<UnlockKey>,
     /// The labels of the nodes.
     labels: BTreeMap<u64, Labels>,
     /// By the name of the database whose holder is to be lost.

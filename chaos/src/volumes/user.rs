@@ -92,7 +92,7 @@ impl Database {
         spec
     }
 
-    fn policy(self) -> VolumePolicy {
+    pub(crate) fn policy(self) -> VolumePolicy {
         let backup = (self == Self::BackedUp).then(|| BackupPolicy {
             repository: repository(),
             schedule: None,

@@ -10,7 +10,7 @@
 mod entropy;
 
 use parking_lot::Mutex;
-use shoal_chaos::{Summary, Trace, simulate};
+use shoal_chaos::{Failure, Trace, simulate, simulate_days};
 use std::ops::Range;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -62,7 +62,9 @@ fn work(seeds: &Mutex<Range<u64>>, begun: Instant, budget: Duration) -> Vec<u64>
 }
 
 /// Runs on its own thread, because a thread seeds the order of its hash maps only once.
-fn run(seed: u64) -> Summary {
+fn run<T: Send + 'static>(
+    simulate: impl FnOnce(Trace) -> Result<T, Failure> + Send + 'static,
+) -> T {
     let trace = match std::env::var_os("SHOAL_TRACE") {
         Some(_) => Trace::printed(),
         None => Trace::default(),
@@ -76,7 +78,7 @@ fn run(seed: u64) -> Summary {
             .with(filter.parse::<Targets>().unwrap())
             .init();
     }
-    let simulation = thread::spawn(move || simulate(seed, trace));
+    let simulation = thread::spawn(move || simulate(trace));
     simulation.join().unwrap().unwrap_or_else(|failure| panic!("{failure}"))
 }
 
@@ -84,8 +86,15 @@ fn run(seed: u64) -> Summary {
 #[test]
 fn one_seed() {
     let Some(seed) = chosen_seed() else { return };
-    let summary = run(seed);
+    let summary = run(move |trace| simulate(seed, trace));
     println!("seed {seed}: {summary:?}");
+}
+
+#[test]
+fn in_a_year_nothing_grows_expires_or_restarts() {
+    let seed = chosen_seed().unwrap_or(1);
+    let days = std::env::var("SHOAL_DAYS").map_or(365, |text| text.parse().unwrap());
+    println!("{}", run(move |trace| simulate_days(seed, days, trace)));
 }
 
 fn spawn(seed: u64) -> Child {

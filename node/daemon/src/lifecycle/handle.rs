@@ -120,7 +120,7 @@ impl Lifecycle {
     }
 
     /// Opens the keys of a locked manager, and returns to its cluster.
-    pub(crate) async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError> {
+    pub async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError> {
         let this = self.clone();
         self.run(Box::pin(async move {
             transitions::unlock(&this.node, &key)?;

@@ -1,0 +1,152 @@
+//! A year in the life of a small shop, without faults: nothing may grow, expire or restart.
+//!
+//! A year has too many heartbeats to simulate. So each day is a stretch of normal running that begins at midnight, and then
+//! the wall clocks of all machines leap to the next midnight. Whatever follows the calendar sees a whole year, and so do the
+//! leader's loops. A timer that merely sleeps sees only the stretches, which add up to about four hours.
+//!
+//! `shop` has the stacks, and `team` what people do each day. `evening` has what must hold when a day ends, and `growth`
+//! measures and judges the sizes.
+
+mod evening;
+mod growth;
+mod shop;
+mod team;
+
+use crate::simulation::{Failure, data_roots, network};
+use crate::world::{CLIENT, World, host};
+use crate::{Trace, node};
+use evening::{DAY, NODES};
+use growth::Growth;
+use parking_lot::Mutex;
+use shoal_api::InitOptions;
+use shoal_manager::consensus::WallClock as _;
+use shoal_model::cluster::RaftTicks;
+use shoal_model::{ClusterSpec, Timestamp};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use team::Team;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Ten times that of a run with faults, because most steps here are idle.
+const STEP: Duration = Duration::from_millis(50);
+/// The shortest stretch of a day. Each loop of the leader makes a full pass in it, and so notices the date.
+const STRETCH_MIN: Duration = Duration::from_secs(31);
+/// How long the team's work may take, and then again how long the cluster may take to be well.
+const PATIENCE: Duration = Duration::from_secs(150);
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// What has been seen so far.
+#[derive(Default)]
+struct Diary {
+    growth: Growth,
+    /// The first breach of each rule. The year goes on, so that one run shows them all.
+    breaches: BTreeMap<&'static str, String>,
+}
+
+/// Runs a cluster for that many days. Returns a table of the sizes that were measured.
+///
+/// # Errors
+/// Something has grown, has expired, was not done, or has restarted without a cause.
+pub fn simulate_days(seed: u64, days: u64, trace: Trace) -> Result<String, Failure> {
+    let folder = data_roots(seed)?;
+    let world = World::new(seed, trace, folder.path());
+    // Every wait of a day has a limit of its own.
+    let mut sim = network(seed, STEP, DAY * 365);
+    for number in 1..=NODES {
+        let world = world.clone();
+        sim.host(host(number), move || run_node(world.clone(), number));
+    }
+    let diary = Arc::new(Mutex::new(Diary::default()));
+    sim.client(CLIENT, live(world.clone(), days, Arc::clone(&diary)));
+    let mut what = loop {
+        let outcome = sim.step();
+        let now = sim.elapsed();
+        world.trace().set_now(now);
+        for (_, machine) in world.machines() {
+            machine.engine.enforce_deadlines(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX));
+        }
+        let violations = world.trace().violations();
+        match outcome {
+            Err(err) => break vec![err.to_string()],
+            Ok(false) if violations.is_empty() => {}
+            Ok(_) => break violations,
+        }
+    };
+    let diary = diary.lock();
+    what.extend(diary.breaches.values().cloned());
+    what.extend(diary.growth.findings());
+    if what.is_empty() { Ok(diary.growth.to_string()) } else { Err(Failure { seed, what }) }
+}
+
+async fn run_node(world: World, number: u64) -> turmoil::Result {
+    loop {
+        node::run_daemon(&world, number, founding).await;
+    }
+}
+
+/// All lifetimes and retentions are the defaults. Only the heartbeats are slower, to make a day cheaper.
+fn founding() -> InitOptions {
+    let spec = ClusterSpec {
+        heartbeat_period_ms: 2_000,
+        lease_ms: 6_000,
+        down_limit_ms: 10_000,
+        raft_ticks: RaftTicks { election: 40, heartbeat: 4 },
+        ..ClusterSpec::default()
+    };
+    InitOptions { spec, ..InitOptions::default() }
+}
+
+async fn live(world: World, days: u64, diary: Arc<Mutex<Diary>>) -> turmoil::Result {
+    shoal_spawn::spawn(complete_jobs(world.clone()));
+    let mut team = Team::new(world.clone());
+    for day in 0..days {
+        let morning = Instant::now();
+        world.trace().note(format_args!("day {day} begins"));
+        if timeout(PATIENCE, team.work(day)).await.is_err() {
+            return Err(format!("on day {day}, the team's work did not end").into());
+        }
+        sleep_until(morning + STRETCH_MIN).await;
+        end_day(&world, day, &diary).await;
+        leap_to_midnight(&world);
+    }
+    Ok(())
+}
+
+/// Waits until all rules hold that have held so far, and then measures.
+async fn end_day(world: &World, day: u64, diary: &Mutex<Diary>) {
+    let deadline = Instant::now() + PATIENCE;
+    let breaches = loop {
+        let mut breaches = evening::breaches(world, day);
+        breaches.retain(|(rule, _)| !diary.lock().breaches.contains_key(rule));
+        if breaches.is_empty() || Instant::now() >= deadline {
+            break breaches;
+        }
+        sleep(LOOK_PERIOD).await;
+    };
+    let mut diary = diary.lock();
+    for (rule, seen) in breaches {
+        world.trace().note(format_args!("BREACH {rule}: {seen}"));
+        diary.breaches.insert(rule, format!("day {day} breaks the rule that {rule}: {seen}"));
+    }
+    diary.growth.measure(world);
+}
+
+fn leap_to_midnight(world: &World) {
+    let now: Timestamp = world.machine(1).clock.now();
+    let since_midnight = now.seconds().unsigned_abs() % DAY.as_secs();
+    for (_, machine) in world.machines() {
+        machine.clock.leap(DAY - Duration::from_secs(since_midnight));
+    }
+}
+
+/// The programs of jobs end after a moment.
+async fn complete_jobs(world: World) {
+    loop {
+        sleep(LOOK_PERIOD).await;
+        let Some(state) = world.newest() else { continue };
+        for job in state.services().filter(|service| service.spec.job.is_some()) {
+            world.machines().for_each(|(_, machine)| machine.engine.complete(job.id));
+        }
+    }
+}
