@@ -71,6 +71,10 @@ const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// Dials that may wait for their handshake. In a longer queue they would wait until their callers have given up.
 const DIALS_WAITING_MAX: usize = 512;
 
+/// A peer that has answered is not dead, but it may be far away. So the rest of its handshake, which takes further round
+/// trips and may lose packets, gets this many times the [`EndpointOptions::dial_timeout`].
+const HANDSHAKE_PATIENCE: u32 = 3;
+
 /// How long [`Endpoint::shutdown`] waits for peers to learn of it.
 const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
 
@@ -85,7 +89,7 @@ pub struct EndpointOptions {
     pub slowdown_max: u32,
     /// A connection that is silent for this long gets no more calls.
     pub silence_max: Duration,
-    /// Longest time for a new connection.
+    /// Longest wait for the first answer of a peer that is dialled. The rest of the handshake may take three times as long.
     pub dial_timeout: Duration,
     /// Both ends of a connection search for the largest packet that gets through, up to this size in bytes.
     pub packet_bytes_max: u16,
@@ -375,12 +379,25 @@ impl Endpoint {
         config: ClientConfig,
         greeted: bool,
     ) -> Result<quinn::Connection, TransportError> {
-        let connecting = self
+        let mut connecting = self
             .0
             .quic
             .connect_with(config, addr, tls::SERVER_NAME)
             .map_err(|err| TransportError::Connect { addr, err })?;
         let limit = self.slowed(self.0.options.dial_timeout);
+        let failed = |err: ConnectionError| {
+            if tls::is_other_protocol(&err) {
+                TransportError::Incompatible { addr }
+            } else {
+                TransportError::Handshake { addr, err }
+            }
+        };
+        let answered = async { connecting.handshake_data().await.map(drop) };
+        tokio::time::timeout(limit, answered)
+            .await
+            .map_err(|_| TransportError::TimedOut { addr, limit })?
+            .map_err(failed)?;
+        let limit = limit * HANDSHAKE_PATIENCE;
         let established = async {
             let connection = connecting.await?;
             if greeted {
@@ -391,13 +408,7 @@ impl Endpoint {
         tokio::time::timeout(limit, established)
             .await
             .map_err(|_| TransportError::TimedOut { addr, limit })?
-            .map_err(|err| {
-                if tls::is_other_protocol(&err) {
-                    TransportError::Incompatible { addr }
-                } else {
-                    TransportError::Handshake { addr, err }
-                }
-            })
+            .map_err(failed)
     }
 
     /// How long a worker waits for a manager. If thousands gave up and dialled again, none of them would be served.

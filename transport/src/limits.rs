@@ -25,8 +25,13 @@ const UNAUTHENTICATED_BUDGET_BYTES: usize = 256 << 10;
 /// A call must begin to send its request within this time, and a short frame must be complete within it.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A long frame gets one more second for this many bytes.
+/// The slowest link that is waited for. Distance and loss make a link slow, however wide it is.
 const SLOWEST_BYTES_PER_SECOND: usize = 16 << 10;
+
+/// The time that this many bytes take on the slowest link. Add it to the deadline of any message that can be long.
+pub const fn travel_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64)
+}
 
 /// The memory that one peer may occupy, over all of its calls. Nothing waits for it: a call that finds it used up
 /// fails, so a long frame never holds up a heartbeat.
@@ -131,8 +136,7 @@ impl CallLimits {
         if !self.is_announced {
             self.held = None;
             self.hold((self.permissions)().budget, bytes)?;
-            let extra = Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64);
-            self.deadline = Some(Instant::now() + FRAME_TIMEOUT + extra);
+            self.deadline = Some(Instant::now() + FRAME_TIMEOUT + travel_time(bytes));
             self.is_announced = true;
         }
         Ok(())

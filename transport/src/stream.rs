@@ -124,6 +124,7 @@ pub struct RpcReceiver {
     buffer: BytesMut,
     /// `None`: the answers of a manager.
     limits: Option<CallLimits>,
+    bytes_received: u64,
 }
 
 /// The stream of one call, which carries frames in both directions.
@@ -143,7 +144,7 @@ impl RpcStream {
     pub fn new(read: ReadHalf, write: WriteHalf) -> Self {
         Self {
             sender: RpcSender { write, buffer: Vec::new(), interrupted: false },
-            receiver: RpcReceiver { read, buffer: BytesMut::new(), limits: None },
+            receiver: RpcReceiver { read, buffer: BytesMut::new(), limits: None, bytes_received: 0 },
         }
     }
 
@@ -338,6 +339,12 @@ impl RpcReceiver {
         value.map(Some)
     }
 
+    /// How many bytes have been read, including those of a frame that is not complete yet. A slow link differs from a
+    /// silent peer in that this number grows.
+    pub fn bytes_received(&self) -> u64 {
+        self.bytes_received
+    }
+
     /// Reads until the buffer begins with a whole frame, and returns its size.
     async fn wait_for_frame(&mut self) -> Result<Option<usize>, StreamError> {
         loop {
@@ -353,7 +360,9 @@ impl RpcReceiver {
                 Some(at) => timeout_at(at, read).await.map_err(|_| LimitError::Deadline)?,
                 None => read.await,
             };
-            if read.map_err(StreamError::from_io)? == 0 {
+            let bytes = read.map_err(StreamError::from_io)?;
+            self.bytes_received += bytes as u64;
+            if bytes == 0 {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
             }
         }

@@ -9,7 +9,7 @@ use shoal_transport::{
     CallError, Connector, Endpoint, EndpointOptions, Expect, Identity, IdentityHandle, RpcStream,
     TransportError, call,
 };
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -209,6 +209,40 @@ async fn a_silent_address_costs_a_caller_its_dial_timeout_only() {
         "callers waited one after the other: {:?}",
         started.elapsed()
     );
+}
+
+#[tokio::test]
+async fn a_far_peer_is_reached_although_its_handshake_outlasts_the_dial_timeout() {
+    let manager = Manager::start();
+    // This is more than one round trip, and less than the two of a handshake.
+    let dial_timeout = Duration::from_millis(1_500);
+    let far = relay(manager.addr, Duration::from_millis(400)).await;
+    let options = EndpointOptions { dial_timeout, ..EndpointOptions::control() };
+    let handle = IdentityHandle::new(Some(manager.cluster.identity(20, NodeRole::Worker)));
+    let caller = Endpoint::bind(loopback(), handle, options).unwrap();
+    let started = Instant::now();
+    caller.open(far, Expect::AnyManager, Method::Control).await.unwrap();
+    assert!(started.elapsed() > dial_timeout);
+}
+
+/// Returns an address that leads to `target` for one caller, with this delay in each direction.
+async fn relay(target: SocketAddr, delay: Duration) -> SocketAddr {
+    let socket = Arc::new(tokio::net::UdpSocket::bind(loopback()).await.unwrap());
+    let addr = socket.local_addr().unwrap();
+    shoal_spawn::spawn(async move {
+        let mut buffer = vec![0; 1 << 16];
+        let mut caller = None;
+        while let Ok((bytes, from)) = socket.recv_from(&mut buffer).await {
+            let caller = *caller.get_or_insert(from);
+            let to = if from == target { caller } else { target };
+            let (socket, packet) = (Arc::clone(&socket), buffer[..bytes].to_vec());
+            shoal_spawn::spawn(async move {
+                tokio::time::sleep(delay).await;
+                socket.send_to(&packet, to).await.unwrap();
+            });
+        }
+    });
+    addr
 }
 
 #[tokio::test]
