@@ -28,7 +28,7 @@ use openraft::error::{
     ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
 use openraft::raft::ClientWriteResponse;
-use openraft::{Instant as _, RaftMetrics, ReadPolicy, ServerState};
+use openraft::{Instant as _, LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
 use shoal_model::Opaque;
 use shoal_model::codec;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
@@ -447,7 +447,7 @@ impl RaftHandle {
         Ok((level, bytes))
     }
 
-    /// Sends a write, again as long as a new leader waits for its first majority, and waits for its outcome.
+    /// Sends a write, again as long as the leader waits for its lease, and waits for its outcome.
     pub(crate) async fn write<F>(
         &self,
         send: impl Fn() -> F,
@@ -467,13 +467,22 @@ impl RaftHandle {
                 Err(RaftError::APIError(err)) => return Err(self.explain(err)),
                 Err(RaftError::Fatal(_)) => return Err(self.unknown_after_stop()),
             };
-            let waits_for_lease = forward.reason == ForwardReason::LeaseExpired
-                && started.elapsed() < self.inner.timing.election_max;
+            let waits_for_lease =
+                forward.reason == ForwardReason::LeaseExpired && self.may_get_lease(started);
             if !waits_for_lease {
                 return Err(self.forwarded(&forward));
             }
             sleep(LEASE_RETRY).await;
         }
+    }
+
+    /// Whether a request that has waited since `started` should go on waiting for the leader's lease. Far from the other
+    /// members, the lease lapses between two answers although the majority is there.
+    fn may_get_lease(&self, started: Instant) -> bool {
+        let timing = self.inner.timing;
+        let silence = leadership::majority_silence(&self.metrics());
+        let has_majority = silence.is_some_and(|silence| silence < timing.silence_max());
+        started.elapsed() < if has_majority { timing.give_up } else { timing.election_max }
     }
 
     /// Waits for an answer, but not for longer than there is hope for one.
@@ -573,7 +582,7 @@ impl RaftHandle {
             return metrics.current_leader == Some(id);
         };
         let acked = heartbeat.get(&id).and_then(|acked| *acked);
-        acked.is_some_and(|acked| acked.elapsed() < self.inner.timing.election_max * 2)
+        acked.is_some_and(|acked| acked.elapsed() < self.inner.timing.silence_max())
     }
 
     /// Asks a majority whether this member still leads; all callers that arrive while one round is under way share the
@@ -588,7 +597,10 @@ impl RaftHandle {
         }
         let started = Instant::now();
         loop {
-            let read = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            // A round takes up to two round trips, because it waits for the heartbeat that is under way.
+            let round = LinearizerOption::from(ReadPolicy::ReadIndex)
+                .with_wait_timeout(self.inner.timing.silence_max());
+            let read = self.inner.raft.ensure_linearizable(round);
             let grace = self.inner.timing.give_up;
             let answer = timeout(grace, read).await.map_err(|_| self.no_quorum())?;
             let retry = match answer {
@@ -604,7 +616,7 @@ impl RaftHandle {
                     self.no_quorum()
                 }
             };
-            if started.elapsed() >= self.inner.timing.election_max {
+            if !self.may_get_lease(started) {
                 return Err(retry);
             }
             sleep(LEASE_RETRY).await;

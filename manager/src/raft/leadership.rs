@@ -120,7 +120,8 @@ impl Watcher {
 
     /// Waits until the log has grown for a while, or this leader's lease may have ended.
     async fn look_is_due(&self, seen: &RaftMetrics<TypeConfig>) {
-        let lease_left = majority_silence(seen).and_then(|age| self.lease().checked_sub(age));
+        let lease = self.timing.silence_max();
+        let lease_left = majority_silence(seen).and_then(|age| lease.checked_sub(age));
         let mut metrics = self.raft.metrics();
         let grown = async {
             let has_moved = |now: &RaftMetrics<TypeConfig>| {
@@ -133,11 +134,6 @@ impl Watcher {
             .filter(|left| !left.is_zero())
             .map_or(REST_MAX, |lease_left| lease_left.min(REST_MAX));
         drop(timeout(rest, grown).await);
-    }
-
-    /// A leader that can't reach a majority for this long has probably been replaced where it can't see it.
-    fn lease(&self) -> Duration {
-        self.timing.election_max * 2
     }
 
     /// Waits until something else than the progress of the log has changed.
@@ -182,7 +178,7 @@ impl Watcher {
             let leader = metrics.current_leader.filter(|id| *id != metrics.id);
             return follower(leader.and_then(|id| peer_of(metrics, id)));
         }
-        let has_quorum = majority_silence(metrics).is_some_and(|age| age < self.lease());
+        let has_quorum = majority_silence(metrics).is_some_and(|age| age < self.timing.silence_max());
         // Entries committed before this term are applied once an entry of this term is.
         let own_term_applied = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && id.leader_id.node_id == metrics.id

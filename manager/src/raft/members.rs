@@ -10,7 +10,7 @@ use super::types::TypeConfig;
 use crate::consensus::{Consensus, Leadership, Member, ProposeError};
 use async_trait::async_trait;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::{ChangeMembers, RaftMetrics, ServerState};
+use openraft::{ChangeMembers, Instant as _, RaftMetrics, ServerState};
 use shoal_model::command::StoreAction;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{RaftNodeId, Version};
@@ -118,17 +118,31 @@ fn is_settled_voter(metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> bool {
 }
 
 impl RaftHandle {
-    /// Waits until a learner answers and has the present log. As a voter that does not, it could cost the quorum.
+    /// Waits until a learner answers in time and has the present log. As a voter that does not, it could cost the quorum.
     /// openraft's own wait can't tell: it takes any lag below `replication_lag_threshold` for none.
     async fn caught_up(&self, id: RaftNodeId, peer: &ManagerPeer) -> Result<(), ProposeError> {
         let wanted = self.metrics().last_log_index;
         let mut watched = self.inner.raft.metrics();
-        let is_ready = |now: &RaftMetrics<TypeConfig>| {
+        let round_trip_max = self.inner.timing.round_trip_max();
+        let has_log = |now: &RaftMetrics<TypeConfig>| {
             let matching = now.replication.as_ref().and_then(|all| *all.get(&id)?);
-            matching.map(|log_id| log_id.index) >= wanted && self.is_reachable(now, id)
+            matching.map(|log_id| log_id.index) >= wanted
+        };
+        let is_ready = |now: &RaftMetrics<TypeConfig>| {
+            // This is when the newest message that it has answered was sent.
+            let sent = now.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
+            has_log(now) && sent.is_some_and(|sent| sent.elapsed() < round_trip_max)
         };
         match timeout(CATCH_UP_MAX, watched.wait_until(is_ready)).await {
             Ok(ready) => ready.map(drop).map_err(|_| self.shut_down()),
+            Err(_) if has_log(&self.metrics()) => Err(ProposeError::Membership {
+                reason: format!(
+                    "node `{}` at {} does not answer within {} ms, so it gets no vote: if it is that far away, demote it or raise `Raft.ElectionTick`",
+                    peer.node_id,
+                    peer.addr,
+                    round_trip_max.as_millis()
+                ),
+            }),
             Err(_) => Err(ProposeError::Membership {
                 reason: format!(
                     "node `{}` at {} did not catch up with the log within {} s: is its control port reachable from the managers?",

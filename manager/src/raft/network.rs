@@ -2,13 +2,16 @@
 //!
 //! Entries travel on a stream that stays open: requests are sent without waiting for the answers to the ones before,
 //! and answers come back in order. Every wait has a deadline, so that a member that was cut off stalls no other.
+//!
+//! No deadline assumes that members are near each other. The library suggests its heartbeat period and its election
+//! timeout as deadlines, but a round trip may be longer than those, and the library takes late answers too.
 
 use super::contact::Contacts;
 use super::options::Timing;
 use super::state_machine::{Files, SnapshotFile};
-use super::types::{LogId, TypeConfig, Vote};
+use super::types::{LogId, Payload, TypeConfig, Vote};
 use super::wire::{self, AppendReply, Hello, SnapshotMessage, SnapshotReply, WireVote};
-use futures_util::stream::{self, Stream, StreamExt as _};
+use futures_util::stream::{self, FuturesUnordered, Stream, StreamExt as _};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -23,6 +26,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::RaftNodeId;
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
+use shoal_transport::limits::travel_time;
 use shoal_transport::{Connector, Expect, RpcReceiver, RpcSender};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -79,15 +83,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             network: self.clone(),
             target,
             made_with: node.clone(),
-            append_deadline: self.timing.append_deadline(),
+            sends_heartbeats: false,
             idle: None,
         }
     }
 
-    /// The library sends a member no heartbeat while the last one is under way. So a heartbeat is given up when the next
-    /// one is due: otherwise one lost message would start an election.
     async fn new_heartbeat_client(&mut self, target: RaftNodeId, node: &ManagerPeer) -> PeerClient {
-        PeerClient { append_deadline: self.timing.heartbeat, ..self.new_client(target, node).await }
+        PeerClient { sends_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -96,8 +98,7 @@ pub(crate) struct PeerClient {
     network: Network,
     target: RaftNodeId,
     made_with: ManagerPeer,
-    /// How long the answer to one message on an append stream may take.
-    append_deadline: Duration,
+    sends_heartbeats: bool,
     /// An append stream without anything under way.
     idle: Option<(RpcSender, RpcReceiver)>,
 }
@@ -132,12 +133,53 @@ impl PeerClient {
         unreachable(err)
     }
 
-    async fn unary<Req, Resp>(
+    /// Sends a heartbeat, and repeats it on a new stream in each period until any of the copies is answered.
+    ///
+    /// The library sends a member no heartbeat while the last one is under way. Without the copies, one lost packet or a
+    /// long round trip would start an election.
+    async fn heartbeat(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
+        let request = append_request(&rpc);
+        let mut idle = self.idle.take();
+        let timing = self.network.timing;
+        let client = &*self;
+        let first_answer = async {
+            let mut copies = FuturesUnordered::new();
+            loop {
+                copies.push(client.append_once(idle.take(), &request));
+                if let Ok(Some(answer)) = timeout(timing.heartbeat, copies.next()).await {
+                    return answer;
+                }
+            }
+        };
+        let limit = timing.answer_deadline();
+        let answer = timeout(limit, first_answer).await;
+        let answer = answer.unwrap_or_else(|_| Err(timed_out("a heartbeat", limit)));
+        let (result, stream) =
+            answer.inspect_err(|err| self.network.contacts.failed(self.target, err))?;
+        self.network.contacts.answered(self.target);
+        // The member ends the stream after a refusal.
+        self.idle = stream.filter(|_| result.is_ok());
+        Ok(result)
+    }
+
+    /// Sends one request on `stream`, or on a new one, and returns the answer with that stream.
+    async fn append_once(
         &self,
-        method: Method,
-        request: &Req,
-        limit: Duration,
-    ) -> Result<Resp, RpcFailure>
+        mut stream: Option<(RpcSender, RpcReceiver)>,
+        request: &wire::AppendRequest,
+    ) -> Result<(AppendResult<TypeConfig>, Option<(RpcSender, RpcReceiver)>), RpcFailure> {
+        let (sender, _) = match &mut stream {
+            Some(stream) => stream,
+            stream @ None => stream.insert(self.open(Method::RaftAppend).await?),
+        };
+        sender.send(request).await.map_err(unreachable)?;
+        Ok((append_result(receive(&mut stream).await?)?, stream))
+    }
+
+    async fn unary<Req, Resp>(&self, method: Method, request: &Req) -> Result<Resp, RpcFailure>
     where
         Req: Serialize + Sync,
         Resp: DeserializeOwned,
@@ -151,6 +193,7 @@ impl PeerClient {
             }
             answer.ok_or_else(|| unreachable("the member closed the stream without an answer"))
         };
+        let limit = self.network.timing.answer_deadline();
         timeout(limit, exchange).await.map_err(|_| timed_out("a call", limit))?
     }
 
@@ -158,14 +201,13 @@ impl PeerClient {
         &self,
         method: Method,
         rpc: VoteRequest<TypeConfig>,
-        limit: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         let request = wire::VoteRequest {
             vote: (&rpc.vote).into(),
             last: wire::log_id_to_wire(rpc.last_log_id.as_ref()),
             transfer: rpc.leadership_transfer_from.is_some(),
         };
-        let reply: wire::VoteReply = self.unary(method, &request, limit).await?;
+        let reply: wire::VoteReply = self.unary(method, &request).await?;
         Ok(VoteResponse {
             vote: reply.vote.into(),
             vote_granted: reply.granted,
@@ -235,8 +277,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            if self.sends_heartbeats {
+                let answers: BoxStream<'s, _> = Box::pin(stream::unfold((self, input), next_heartbeat));
+                return Ok(answers);
+            }
             let session = AppendSession {
-                limit: self.append_deadline,
+                limit: self.network.timing.answer_deadline(),
+                answered_at: Instant::now(),
                 stream: self.idle.take(),
                 client: self,
                 input: Some(input),
@@ -252,17 +299,17 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
-        self.ask_for_vote(Method::RaftVote, rpc, option.hard_ttl()).await
+        self.ask_for_vote(Method::RaftVote, rpc).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
-        self.ask_for_vote(Method::RaftPreVote, rpc, option.hard_ttl()).await
+        self.ask_for_vote(Method::RaftPreVote, rpc).await
     }
 
     async fn full_snapshot(
@@ -285,7 +332,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcFailure> {
         let request = wire::TransferRequest {
             from_leader: req.from_leader().into(),
@@ -293,7 +340,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             last: wire::log_id_to_wire(req.last_log_id()),
         };
         let reply: wire::TransferReply =
-            self.unary(Method::RaftTransferLeader, &request, option.hard_ttl()).await?;
+            self.unary(Method::RaftTransferLeader, &request).await?;
         reply.map_err(unreachable)?;
         Ok(Ok(()))
     }
@@ -301,6 +348,25 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(RETRY_AFTER)))
     }
+}
+
+async fn next_heartbeat<S>(
+    (client, mut input): (&mut PeerClient, S),
+) -> Option<(Result<AppendResult<TypeConfig>, RpcFailure>, (&mut PeerClient, S))>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+{
+    let request = input.next().await?;
+    Some((client.heartbeat(request).await, (client, input)))
+}
+
+/// A request that waits for its answer.
+struct Sent {
+    at: Instant,
+    /// The bytes of its commands.
+    bytes: usize,
+    /// The answers for the requests that were held back before it.
+    covered: Vec<Option<LogId>>,
 }
 
 /// A request without entries, held back in case one with entries follows.
@@ -321,8 +387,10 @@ struct AppendSession<'s, S> {
     /// that refuses streams would be asked again and again without a pause.
     stream: Option<(RpcSender, RpcReceiver)>,
     held: Option<Held>,
-    /// When each request was sent, and the answers for the held-back ones before it; oldest first.
-    under_way: VecDeque<(Instant, Vec<Option<LogId>>)>,
+    /// The oldest comes first.
+    under_way: VecDeque<Sent>,
+    /// When the last answer came. A request's time counts from then, because it has waited behind the earlier ones.
+    answered_at: Instant,
     /// Answers that came as one.
     matching: VecDeque<Option<LogId>>,
     limit: Duration,
@@ -363,11 +431,12 @@ where
     /// The next answer; `None` when everything that was sent is answered and nothing is left to send.
     async fn advance(&mut self) -> Result<Option<AppendResult<TypeConfig>>, RpcFailure> {
         loop {
-            let limit = self.limit;
             if let Some(matching) = self.matching.pop_front() {
                 return Ok(Some(Ok(matching)));
             }
-            let deadline = self.under_way.front().map(|(sent, _)| *sent + limit);
+            let oldest = self.under_way.front();
+            let limit = self.limit + travel_time(oldest.map_or(0, |sent| sent.bytes));
+            let deadline = oldest.map(|sent| sent.at.max(self.answered_at) + limit);
             let may_send = self.under_way.len() < PIPELINE_DEPTH;
             let held_until = self.held.as_ref().map(|held| held.until);
             tokio::select! {
@@ -417,12 +486,8 @@ where
         request: AppendEntriesRequest<TypeConfig>,
         covered: Vec<Option<LogId>>,
     ) -> Result<(), RpcFailure> {
-        let request = wire::AppendRequest {
-            vote: (&request.vote).into(),
-            prev: wire::log_id_to_wire(request.prev_log_id.as_ref()),
-            entries: request.entries.iter().map(Into::into).collect(),
-            committed: wire::log_id_to_wire(request.leader_commit.as_ref()),
-        };
+        let bytes = command_bytes(&request);
+        let request = append_request(&request);
         let (sender, _) = match &mut self.stream {
             Some(stream) => stream,
             stream @ None => {
@@ -432,11 +497,13 @@ where
                 stream.insert(opened)
             }
         };
-        timeout(self.limit, sender.send(&request))
+        let bytes_ahead: usize = self.under_way.iter().map(|sent| sent.bytes).sum();
+        let limit = self.limit + travel_time(bytes_ahead + bytes);
+        timeout(limit, sender.send(&request))
             .await
-            .map_err(|_| timed_out("sending entries", self.limit))?
+            .map_err(|_| timed_out("sending entries", limit))?
             .map_err(unreachable)?;
-        self.under_way.push_back((Instant::now(), covered));
+        self.under_way.push_back(Sent { at: Instant::now(), bytes, covered });
         Ok(())
     }
 
@@ -445,21 +512,42 @@ where
         reply: Result<AppendReply, RpcFailure>,
     ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let answered = self.under_way.pop_front();
-        match reply? {
-            AppendReply::Matching(id) => {
-                let covered = answered.map(|(_, covered)| covered).unwrap_or_default();
-                self.matching.extend(covered);
-                self.matching.push_back(wire::log_id_from_wire(id));
-                Ok(Ok(self.matching.pop_front().flatten()))
-            }
-            // The wire has no place for a hint, so the leader finds the last matching entry by binary search.
-            AppendReply::Conflict(id) => {
-                Ok(Err(AppendError::Conflict { log_id: id.into(), hint: None }))
-            }
-            AppendReply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
-            AppendReply::Stopped(reason) => {
-                Err(unreachable(format!("the member has stopped: {reason}")))
-            }
+        self.answered_at = Instant::now();
+        Ok(append_result(reply?)?.map(|matching| {
+            self.matching.extend(answered.map(|sent| sent.covered).unwrap_or_default());
+            self.matching.push_back(matching);
+            self.matching.pop_front().flatten()
+        }))
+    }
+}
+
+fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> wire::AppendRequest {
+    wire::AppendRequest {
+        vote: (&request.vote).into(),
+        prev: wire::log_id_to_wire(request.prev_log_id.as_ref()),
+        entries: request.entries.iter().map(Into::into).collect(),
+        committed: wire::log_id_to_wire(request.leader_commit.as_ref()),
+    }
+}
+
+fn command_bytes(request: &AppendEntriesRequest<TypeConfig>) -> usize {
+    let proposals = request.entries.iter().filter_map(|entry| {
+        let Payload::Normal(proposal) = &entry.payload else { return None };
+        Some(proposal)
+    });
+    proposals.map(|proposal| proposal.commands.bytes_len()).sum()
+}
+
+fn append_result(reply: AppendReply) -> Result<AppendResult<TypeConfig>, RpcFailure> {
+    match reply {
+        AppendReply::Matching(id) => Ok(Ok(wire::log_id_from_wire(id))),
+        // The wire has no place for a hint, so the leader finds the last matching entry by binary search.
+        AppendReply::Conflict(id) => {
+            Ok(Err(AppendError::Conflict { log_id: id.into(), hint: None }))
+        }
+        AppendReply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
+        AppendReply::Stopped(reason) => {
+            Err(unreachable(format!("the member has stopped: {reason}")))
         }
     }
 }

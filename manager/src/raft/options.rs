@@ -68,9 +68,22 @@ impl Timing {
         }
     }
 
-    /// How long the answer to one message with entries may take: a slow disk is not a dead member.
-    pub(crate) fn append_deadline(&self) -> Duration {
+    /// How long the answer to a short message may take, a new connection included. A member with a slow disk or a long
+    /// way is not a dead one.
+    pub(crate) fn answer_deadline(&self) -> Duration {
         (self.election_max * 4).max(Duration::from_secs(1))
+    }
+
+    /// A member that has answered nothing that was sent within this time counts as unreachable. A leader for which that
+    /// is true of a majority has probably been replaced where it can't see it.
+    pub(crate) fn silence_max(&self) -> Duration {
+        self.election_max * 2
+    }
+
+    /// The longest round trip to a new voter. The leader's lease counts from the moment a heartbeat is sent, so with a
+    /// round trip of `election_max` it would have ended before each answer, and nothing could be written any more.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        self.election_max * 2 / 3
     }
 
     /// The settings of the Raft library.
