@@ -144,7 +144,12 @@ impl RpcStream {
     pub fn new(read: ReadHalf, write: WriteHalf) -> Self {
         Self {
             sender: RpcSender { write, buffer: Vec::new(), interrupted: false },
-            receiver: RpcReceiver { read, buffer: BytesMut::new(), limits: None, bytes_received: 0 },
+            receiver: RpcReceiver {
+                read,
+                buffer: BytesMut::new(),
+                limits: None,
+                bytes_received: 0,
+            },
         }
     }
 

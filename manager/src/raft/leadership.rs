@@ -178,7 +178,8 @@ impl Watcher {
             let leader = metrics.current_leader.filter(|id| *id != metrics.id);
             return follower(leader.and_then(|id| peer_of(metrics, id)));
         }
-        let has_quorum = majority_silence(metrics).is_some_and(|age| age < self.timing.silence_max());
+        let has_quorum =
+            majority_silence(metrics).is_some_and(|age| age < self.timing.silence_max());
         // Entries committed before this term are applied once an entry of this term is.
         let own_term_applied = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && id.leader_id.node_id == metrics.id

@@ -278,7 +278,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     {
         Box::pin(async move {
             if self.sends_heartbeats {
-                let answers: BoxStream<'s, _> = Box::pin(stream::unfold((self, input), next_heartbeat));
+                let answers: BoxStream<'s, _> =
+                    Box::pin(stream::unfold((self, input), next_heartbeat));
                 return Ok(answers);
             }
             let session = AppendSession {
@@ -339,8 +340,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             to: *req.to_node_id(),
             last: wire::log_id_to_wire(req.last_log_id()),
         };
-        let reply: wire::TransferReply =
-            self.unary(Method::RaftTransferLeader, &request).await?;
+        let reply: wire::TransferReply = self.unary(Method::RaftTransferLeader, &request).await?;
         reply.map_err(unreachable)?;
         Ok(Ok(()))
     }

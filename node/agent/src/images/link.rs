@@ -1,18 +1,20 @@
 //! A member's connections to the leader and to other nodes.
 
+use super::board::ASKED_PER_PEER_MAX;
 use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
 use shoal_model::error::chain;
 use shoal_model::images::ImageRequest;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
+use shoal_transport::limits::travel_time;
 use shoal_transport::stream::Refused;
 use shoal_transport::{CallError, Connector, Expect, StreamError, call};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Longest time for a request or a piece to travel.
+/// Longest time for a request, or for the beginning of a piece, to travel.
 pub(super) const PIECE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest time for the leader's answer. A new leader may wait for the lists of the nodes first.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -67,6 +69,11 @@ impl Link {
         asking.spawn_on(ask.boxed(), &self.ordinary);
         asking.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(stopping()))
     }
+}
+
+/// Longest time for the first `bytes` of a piece. It shares its link with the other pieces that come from the same node.
+pub(super) fn piece_time_max(bytes: usize) -> Duration {
+    PIECE_WAIT_MAX + travel_time(bytes * ASKED_PER_PEER_MAX)
 }
 
 pub(super) fn unavailable(reason: impl Into<String>) -> RpcError {

@@ -1,6 +1,6 @@
 //! Gives documents and pieces to the nodes that the leader permits.
 
-use super::link::{Link, PIECE_WAIT_MAX, blocking, unavailable};
+use super::link::{Link, blocking, piece_time_max, unavailable};
 use super::piece_store::PieceStore;
 use super::uploads::{Upload, Uploads};
 use parking_lot::Mutex;
@@ -8,7 +8,7 @@ use shoal_image::share::StepLookup;
 use shoal_image::{IMAGE_LAYERS_MAX, ImageStore};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{ImageRequest, PeerRequest, Piece, PieceHash, PieceReply};
+use shoal_model::images::{ImageRequest, PIECE_BYTES, PeerRequest, Piece, PieceHash, PieceReply};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;
@@ -113,7 +113,7 @@ impl PieceServer {
                     Err(turn) => return stream.reply(&Ok(turn)).await,
                 };
                 let sent = timeout(
-                    PIECE_WAIT_MAX,
+                    piece_time_max(PIECE_BYTES as usize),
                     send(piece_store, (blob, index, hash), wait_us, stream),
                 );
                 let sent = sent.await;

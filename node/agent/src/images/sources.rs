@@ -1,7 +1,7 @@
 //! The calls that bring documents and pieces: to other nodes, and to the registry.
 
 use super::board::Ask;
-use super::link::{Link, PIECE_WAIT_MAX, blocking, stopping, unavailable};
+use super::link::{Link, PIECE_WAIT_MAX, blocking, piece_time_max, stopping, unavailable};
 use super::piece_store::{PieceStore, piece_bytes, pieces};
 use futures_util::FutureExt as _;
 use futures_util::{StreamExt, TryStreamExt};
@@ -17,11 +17,16 @@ use shoal_transport::ca::sha256;
 use shoal_transport::{Expect, RpcStream};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Chunks from the registry that wait to be cut into pieces.
 const CHUNKS_MAX: usize = 16;
+
+/// How often a piece that is still arriving tells the transfer so.
+const ARRIVING_PERIOD: Duration = Duration::from_secs(1);
 
 /// An event for the loop of a transfer.
 pub(super) enum News {
@@ -30,6 +35,8 @@ pub(super) enum News {
     Gone(NodeId),
     /// A request has ended, with `None` if there was no answer.
     Answer(Ask, Option<PieceReply>),
+    /// A piece is arriving slowly.
+    Arriving,
     /// The bytes do not have the hash that their sender announced.
     Lie(Ask),
     /// A piece has come from the registry.
@@ -144,8 +151,7 @@ impl FetchContext {
 
     /// Asks for a piece, checks it and keeps it.
     pub(super) async fn ask(self: Arc<Self>, place: Option<Address>, ask: Ask) {
-        let received = tokio::time::timeout(PIECE_WAIT_MAX, self.receive(place, ask)).await;
-        let news = match received.ok().flatten() {
+        let news = match self.receive(place, ask).await {
             None => News::Answer(ask, None),
             Some(Err(turn)) => News::Answer(ask, Some(turn)),
             Some(Ok(bytes)) => match self.keep(ask.piece, bytes, Some(ask.hash)).await {
@@ -167,14 +173,27 @@ impl FetchContext {
         let image = self.image.clone();
         let blob = part.blob.clone();
         let request = PeerRequest::Piece { image, blob, index, hash, scarce };
-        let mut stream = open(&self.link, &mut vec![place?], &request).await?;
-        match answer(&mut stream).await? {
-            PieceReply::Granted => {}
-            turn => return Some(Err(turn)),
+        let began = Instant::now();
+        let asked = async {
+            let mut stream = open(&self.link, &mut vec![place?], &request).await?;
+            Some((answer::<PieceReply>(&mut stream).await?, stream))
+        };
+        let (turn, stream) = timeout(PIECE_WAIT_MAX, asked).await.ok()??;
+        if turn != PieceReply::Granted {
+            return Some(Err(turn));
         }
         let (mut read, _write) = stream.into_bytes().await.ok()?;
         let mut bytes = vec![0; piece_bytes(part.bytes, index)];
-        read.read_exact(&mut bytes).await.ok()?;
+        let (mut arrived, mut told_at) = (0, began);
+        while arrived < bytes.len() {
+            let deadline = began + piece_time_max(arrived);
+            let count = timeout_at(deadline, read.read(&mut bytes[arrived..])).await;
+            arrived += count.ok()?.ok().filter(|count| *count > 0)?;
+            if told_at.elapsed() >= ARRIVING_PERIOD {
+                told_at = Instant::now();
+                self.emit(News::Arriving).await;
+            }
+        }
         Some(Ok(bytes))
     }
 

@@ -446,6 +446,7 @@ impl Gathering<'_> {
                     self.count(ask.piece, |state| &mut state.from_peers);
                 }
             }
+            News::Arriving => self.transfer.state.lock().fed = Instant::now(),
             News::Lie(ask) => {
                 self.board.answered(ask, None, now_ms);
                 self.transfer.drop_peer(ask.peer, "a piece does not have the announced hash");

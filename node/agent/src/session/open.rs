@@ -19,6 +19,10 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Periods without an answer to a heartbeat after which the session is given up.
 const SILENT_PERIODS_MAX: u32 = 3;
 
+/// If this many bytes arrive in one period, the answers to heartbeats are only queued behind a long message. A new session
+/// would have to start that message again.
+const BUSY_BYTES_MIN: u64 = 1 << 10;
+
 /// An answer that takes this long is late, however long the period is. A large cluster sends heartbeats rarely, but
 /// answers them as quickly as a small one.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -54,6 +58,10 @@ pub(super) struct Open {
     fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
+    /// The receiver's count of bytes at the last heartbeat.
+    bytes_received: u64,
+    /// When a long message was last seen to be arriving.
+    busy_at: Instant,
     /// Whether a heartbeat of this session was answered.
     confirmed: bool,
     /// One batch at a time, so that new reports accumulate in the meantime.
@@ -93,6 +101,8 @@ impl Open {
             fence_timeout: Duration::ZERO,
             asked: Vec::new(),
             sequence: 0,
+            bytes_received: 0,
+            busy_at: Instant::now(),
             confirmed: false,
             batch: None,
             batches: 0,
@@ -131,6 +141,10 @@ impl Open {
 
     pub(super) async fn heartbeat(&mut self, clock: &dyn AgentClock) -> Result<(), SessionError> {
         let now = Instant::now();
+        let before = std::mem::replace(&mut self.bytes_received, self.receiver.bytes_received());
+        if self.bytes_received - before >= BUSY_BYTES_MIN {
+            self.busy_at = now;
+        }
         let patience =
             (self.heartbeat_period * SILENT_PERIODS_MAX).saturating_sub(self.silence(now));
         if patience.is_zero() {
@@ -166,9 +180,9 @@ impl Open {
         Some(self.asked.first()?.at + wait)
     }
 
-    /// How long the oldest unanswered heartbeat has waited.
+    /// How long the oldest unanswered heartbeat has waited while next to nothing arrived.
     fn silence(&self, now: Instant) -> Duration {
         let oldest = self.asked.first();
-        oldest.map_or(Duration::ZERO, |asked| now.duration_since(asked.at))
+        oldest.map_or(Duration::ZERO, |asked| now.duration_since(asked.at.max(self.busy_at)))
     }
 }
