@@ -25,6 +25,7 @@ mod daemon_config;
 mod damage;
 mod dashboard;
 mod deployments;
+mod distance;
 mod dns_records;
 mod docker;
 mod doctor;

@@ -155,8 +155,13 @@ const PACKAGES: &[(&str, &str)] = &[
 const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod")];
 /// What the profiles of CI need besides.
-const CI_PACKAGES: &[(&str, &str)] =
-    &[("knot", "knotd"), ("unbound", "unbound"), ("minisign", "minisign"), ("ruby", "ruby")];
+const CI_PACKAGES: &[(&str, &str)] = &[
+    ("knot", "knotd"),
+    ("unbound", "unbound"),
+    ("minisign", "minisign"),
+    ("vde2", "wirefilter"),
+    ("ruby", "ruby"),
+];
 /// What only the long tests need.
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
