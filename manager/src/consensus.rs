@@ -18,6 +18,11 @@ use tokio::sync::watch;
 pub trait WallClock: Send + Sync + 'static {
     /// The time now.
     fn now(&self) -> Timestamp;
+
+    /// The time that is known to have passed while the monotonic clock stood still. Only a simulation can know of any.
+    fn skipped(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
 }
 
 /// This manager's view of the leadership.

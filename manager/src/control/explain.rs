@@ -228,7 +228,7 @@ fn explain_update(
     if !status.state.is_moving() {
         return None;
     }
-    Some(match obstacle(state, service, now) {
+    Some(match obstacle(state, service, now.into()) {
         Some(Obstacle::Stuck(task)) => {
             let TaskExplanation { name: task, reason, mut fix, .. } =
                 explain_task(state, task, placement, crashes);

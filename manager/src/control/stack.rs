@@ -38,7 +38,7 @@ const NAME_BYTES_MAX: usize = 63;
 impl Handler for GetProgress {
     async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
         let service = service::live_service(call.state, self.0)?;
-        let mut progress = progress::of(call.state, service, call.context.clock.now());
+        let mut progress = progress::of(call.state, service, call.context.clock.now().into());
         add_canary(&call, service, &mut progress);
         Ok(progress)
     }
@@ -61,7 +61,7 @@ impl Handler for GetStack {
     async fn handle(self, call: Call<'_>) -> Result<StackView, Failure> {
         let stack = find(call.state, &self.0)?;
         let now = call.context.clock.now();
-        let mut members = Order::new(call.state, stack, now).views(call.state, stack, now);
+        let mut members = Order::new(call.state, stack, now.into()).views(call.state, stack, now);
         for view in &mut members {
             let service = view.member.id.and_then(|id| call.state.service(id));
             if let Some((service, progress)) = service.zip(view.progress.as_mut()) {

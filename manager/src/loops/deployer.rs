@@ -84,7 +84,7 @@ impl Reconciler for Deployer {
             if !has_work {
                 continue;
             }
-            self.author = advance(state, stack, now.wall, ids, &mut pass);
+            self.author = advance(state, stack, now.in_this_term(), ids, &mut pass);
             if !pass.actions.is_empty() {
                 return pass;
             }
@@ -92,7 +92,7 @@ impl Reconciler for Deployer {
         self.has_seen_rollback = false;
         self.author = None;
         if std::mem::take(&mut self.needs_cleanup) {
-            pass.actions = cleanup(state, now.wall);
+            pass.actions = cleanup(state, now);
         }
         pass
     }
@@ -125,10 +125,11 @@ impl From<Failure> for NotTaken {
 fn advance(
     state: &State,
     stack: &Stack,
-    now: Timestamp,
+    moment: Moment,
     ids: &dyn IdSource,
     pass: &mut Pass,
 ) -> Option<Arc<Author>> {
+    let now = moment.wall;
     let items = state.parts_of(stack.current.deployment_id).map(|part| &part.item).collect();
     let is_rollback = stack.current.restores.is_some();
     let preview = stack.expiry.map(|_| stack.id);
@@ -140,7 +141,7 @@ fn advance(
     let taken = if stack.current.state == DeploymentState::Preparing {
         entry.prepare(state, &steps)
     } else {
-        entry.carry_on(state, &steps, &Order::new(state, stack, now), pass)
+        entry.carry_on(state, &steps, &Order::new(state, stack, moment), moment, pass)
     };
     if let Err(NotTaken::Refused(why)) = taken {
         entry.stack.deployment.error = Some(clipped(why));
@@ -230,6 +231,7 @@ impl Entry {
         state: &State,
         steps: &Steps<'_>,
         order: &Order<'_>,
+        moment: Moment,
         pass: &mut Pass,
     ) -> Result<(), NotTaken> {
         canary::follow_members(state, &mut self.stack, self.now);
@@ -242,7 +244,7 @@ impl Entry {
         if let Err(refusal) = later.deployment(&self.stack) {
             reversal::stop(&mut self.stack, &refusal.error.message, self.now);
         }
-        self.observe(order, pass);
+        self.observe(order, moment, pass);
         reversal::note_completed_job(state, &mut self.stack.deployment, order);
         if let Some(cause) = reversal::cause(state, &self.stack, order) {
             reversal::begin(&mut self.stack, Some(cause), self.now);
@@ -303,10 +305,10 @@ impl Entry {
     }
 
     /// Moves the members on that have converged, failed, run out of time, or were changed by somebody else.
-    fn observe(&mut self, order: &Order<'_>, pass: &mut Pass) {
+    fn observe(&mut self, order: &Order<'_>, moment: Moment, pass: &mut Pass) {
         let state = &self.state;
         let deployment = &self.stack.deployment;
-        let left = time_left(deployment, self.now);
+        let left = time_left(deployment, moment);
         let is_undecided = self.stack.undecided_canary().is_some();
         left.into_iter().for_each(|left| pass.wake_after(left));
         // `docker stack rm` only removes services. Releasing the others would bring half of the stack back.
@@ -535,7 +537,7 @@ fn interference(state: &State, member: &Member) -> Option<String> {
 
 /// The rest of the deployment's timeout. It counts anew for a promotion and for the way back, and not while a canary
 /// waits for a decision.
-fn time_left(deployment: &Deployment, now: Timestamp) -> Option<Duration> {
+fn time_left(deployment: &Deployment, now: Moment) -> Option<Duration> {
     let began = match (&deployment.reversal, deployment.canary_stage) {
         (Some(reversal), _) => reversal.started_at,
         (None, CanaryStage::Starting) => deployment.started_at,
@@ -543,12 +545,12 @@ fn time_left(deployment: &Deployment, now: Timestamp) -> Option<Duration> {
         (None, CanaryStage::Promoted(at)) => at,
     };
     let timeout = Duration::from_millis(deployment.options.timeout_ms?);
-    Some(timeout.saturating_sub(now.since(began)))
+    Some(timeout.saturating_sub(now.age(began)))
 }
 
 /// Deletes abandoned parts and stacks, and the secret data in the versions that are no longer being deployed.
-fn cleanup(state: &State, now: Timestamp) -> Vec<StoreAction> {
-    let has_expired = |meta: &Meta| now.since(meta.updated_at) >= EXPIRY;
+fn cleanup(state: &State, now: Moment) -> Vec<StoreAction> {
+    let has_expired = |meta: &Meta| now.age(meta.updated_at) >= EXPIRY;
     let removal = |key, meta: &Meta| StoreAction::Remove { key, version: Some(meta.version) };
     let in_use = stacks_in_use(state);
     let stacks = state.stacks().filter(|stack| {

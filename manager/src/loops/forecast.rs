@@ -43,7 +43,7 @@ impl Forecast {
         Self {
             state,
             serving_min: BTreeMap::new(),
-            now: Moment { wall, elapsed: Duration::ZERO },
+            now: wall.into(),
             ids,
             orchestrator: Orchestrator::without_deadlines(),
             scheduler,
@@ -129,7 +129,7 @@ impl Forecast {
         let wait = if self.state.version() == before { waits.wake_after } else { Some(ROUND) };
         let Some(wait) = wait else { return Ok(false) };
         let elapsed = self.now.elapsed.saturating_add(wait);
-        self.now = Moment { wall: self.now.wall.plus(wait), elapsed };
+        self.now = Moment { wall: self.now.wall.plus(wait), elapsed, ..self.now };
         Ok(true)
     }
 

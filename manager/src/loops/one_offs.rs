@@ -30,6 +30,6 @@ impl Reconciler for OneOffLoop {
     fn note(&mut self, _: &Change, _: &State) {}
 
     fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
-        clean_up(state, now.wall, &self.silence.watch(state, now.elapsed))
+        clean_up(state, now.in_this_term(), &self.silence.watch(state, now.elapsed))
     }
 }

@@ -15,9 +15,6 @@ use shoal_model::{Node, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A wall clock that gains more than this between two passes has jumped.
-const CLOCK_GAIN_MAX: Duration = Duration::from_secs(1);
-
 /// A longer time between two passes means that the leader's process stood still.
 const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_secs(5));
 
@@ -28,9 +25,9 @@ pub struct Orchestrator {
     silence: Silence,
     /// When services must be looked at again.
     alarms: BTreeMap<ServiceId, Duration>,
-    last_pass: Option<Moment>,
-    /// When the loop began, last stalled, or saw the wall clock jump forward, by its own clock.
-    jumped_at: Duration,
+    last_pass: Option<Duration>,
+    /// When the loop began or last stalled, by its own clock.
+    stalled_at: Duration,
     ignores_deadlines: bool,
     verdicts: Subscription<Verdicts>,
 }
@@ -72,16 +69,13 @@ impl Orchestrator {
         self.dirty.extend(state.services_global().map(|service| service.id));
     }
 
-    /// For how long the loop has not stalled and the wall clock has not jumped forward.
-    fn watch_clock(&mut self, now: Moment) -> Duration {
-        let is_steady = self.last_pass.replace(now).is_some_and(|last| {
-            let gap = now.elapsed.saturating_sub(last.elapsed);
-            gap <= PASS_GAP_MAX && now.wall.since(last.wall) <= gap + CLOCK_GAIN_MAX
-        });
-        if !is_steady {
-            self.jumped_at = now.elapsed;
+    /// For how long the loop has not stalled. `now` is its own time.
+    fn watch_stalls(&mut self, now: Duration) -> Duration {
+        let last = self.last_pass.replace(now);
+        if last.is_none_or(|last| now.saturating_sub(last) > PASS_GAP_MAX) {
+            self.stalled_at = now;
         }
-        now.elapsed.saturating_sub(self.jumped_at)
+        now.saturating_sub(self.stalled_at)
     }
 }
 
@@ -115,7 +109,7 @@ impl Reconciler for Orchestrator {
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let down_for = self.silence.watch(state, now.elapsed);
-        let steady_for = (!self.ignores_deadlines).then(|| self.watch_clock(now));
+        let steady_for = (!self.ignores_deadlines).then(|| self.watch_stalls(now.elapsed));
         let mut dirty = std::mem::take(&mut self.dirty);
         if let Some((before, after)) = self.verdicts.refresh().zip(self.verdicts.seen()) {
             dirty.extend(after.keys().filter(|id| before.get(id) != after.get(id)));
@@ -146,26 +140,12 @@ impl Reconciler for Orchestrator {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Moment, Orchestrator};
-    use shoal_model::Timestamp;
+    use super::{Duration, Orchestrator};
 
     #[test]
-    fn a_jump_forward_or_a_stall_restarts_an_updates_deadline() {
+    fn a_stall_restarts_an_updates_deadline() {
         let mut orchestrator = Orchestrator::default();
-        for (wall_s, elapsed_s, steady_s) in [
-            (100, 5, 0),
-            (110, 15, 10),
-            (900, 16, 0),
-            (903, 19, 3),
-            (50, 20, 4),
-            (80, 50, 34),
-            (3_680, 3_650, 0),
-        ] {
-            let now = Moment {
-                wall: Timestamp::from_seconds(wall_s),
-                elapsed: Duration::from_secs(elapsed_s),
-            };
-            assert_eq!(orchestrator.watch_clock(now).as_secs(), steady_s, "{wall_s}");
-        }
+        let passes = [5, 15, 45, 3_650, 3_653].map(Duration::from_secs);
+        assert_eq!(passes.map(|now| orchestrator.watch_stalls(now).as_secs()), [0, 10, 40, 0, 3]);
     }
 }

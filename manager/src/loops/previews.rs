@@ -4,11 +4,20 @@ use crate::rules::{IdSource, Moment, Pass, preview, preview_removal};
 use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State};
 use shoal_model::Timestamp;
+use shoal_model::stack::Expiry;
+use std::time::Duration;
+
+/// A new leader that finds a preview overdue by more than this has either a wrong clock or a long outage behind it.
+const OVERDUE_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// It can't tell which, so it lets the preview's lifetime pass once more, but no more than this.
+const REPRIEVE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Default)]
 pub(super) struct PreviewLoop {
     /// The last pass, with its steady time.
     last: Option<Moment>,
+    first: Option<Moment>,
     /// Whether the last pass has seen a preview that is being removed.
     is_removing: bool,
 }
@@ -18,8 +27,17 @@ impl PreviewLoop {
     fn steady_time(&mut self, now: Moment) -> Timestamp {
         let last = self.last.unwrap_or(now);
         let wall = now.wall.min(last.wall.plus(now.elapsed.saturating_sub(last.elapsed)));
-        self.last = Some(Moment { wall, elapsed: now.elapsed });
+        self.last = Some(Moment { wall, ..now });
         wall
+    }
+
+    /// How much longer a preview stays that had expired long before this loop began.
+    fn reprieve_left(expiry: Expiry, first: Moment, now: Moment) -> Duration {
+        if first.wall.since(expiry.at) <= OVERDUE_MAX {
+            return Duration::ZERO;
+        }
+        let reprieve = Duration::from_millis(expiry.lifetime_ms).min(REPRIEVE_MAX);
+        reprieve.saturating_sub(now.elapsed.saturating_sub(first.elapsed))
     }
 }
 
@@ -37,18 +55,20 @@ impl Reconciler for PreviewLoop {
     fn note(&mut self, _: &Change, _: &State) {}
 
     fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
-        let now = self.steady_time(now);
+        let first = *self.first.get_or_insert(now);
+        let steady = self.steady_time(now);
         let mut pass = Pass::default();
         self.is_removing = false;
         for stack in state.stacks() {
             let Some(expiry) = stack.expiry else { continue };
+            let left = expiry.at.since(steady).max(Self::reprieve_left(expiry, first, now));
             if expiry.is_removing {
                 self.is_removing = true;
                 pass.actions.extend(preview_removal::next_steps(state, stack));
-            } else if expiry.at <= now {
+            } else if left.is_zero() {
                 pass.actions.extend(preview::begin_removal(stack, true));
             } else {
-                pass.wake_after(expiry.at.since(now));
+                pass.wake_after(left);
             }
         }
         pass
@@ -58,13 +78,12 @@ impl Reconciler for PreviewLoop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn a_clock_that_jumps_forward_brings_no_expiry_nearer() {
         let at = |wall, elapsed| Moment {
-            wall: Timestamp::from_seconds(wall),
             elapsed: Duration::from_secs(elapsed),
+            ..Timestamp::from_seconds(wall).into()
         };
         let mut previews = PreviewLoop::default();
         let times = [at(1_000, 0), at(1_010, 10), at(90_000, 20), at(500, 30), at(1_040, 40)];

@@ -12,7 +12,7 @@ use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{
-    NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Timestamp, Volume,
+    NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,13 +80,13 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
 }
 
 /// Gives up on the tasks of a node that is gone for good, and forgets them once they are unwanted.
-pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
+pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
     let mut pass = Pass::default();
     let lost = match state.node(node_id) {
         None => true,
         Some(node) => match node.status.state {
             NodeState::Down | NodeState::Disconnected => {
-                let silent = now.since(node.meta.updated_at);
+                let silent = now.in_this_term().age(node.meta.updated_at);
                 if silent < ORPHAN_AFTER {
                     pass.wake_after(ORPHAN_AFTER - silent);
                 }
@@ -106,7 +106,7 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
             task_id: task.id,
             status: Box::new(TaskStatus {
                 state: TaskState::Orphaned,
-                at: now,
+                at: now.wall,
                 message: "its node is gone, so its final state is unknown".to_owned(),
                 ready: false,
                 ..task.status.clone()
@@ -189,7 +189,7 @@ impl Reconciler for Reaper {
             }
         }
         for id in std::mem::take(&mut self.nodes) {
-            let node = plan_node(state, id, now.wall);
+            let node = plan_node(state, id, now);
             pass.actions.extend(node.actions);
             if let Some(wait) = node.wake_after {
                 // The node must be looked at again then, though nothing will have changed.

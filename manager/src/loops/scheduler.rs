@@ -84,9 +84,9 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     if state.tasks_unassigned().next().is_none() {
         return placed;
     }
-    let removed = RemovedWriters::of(state, &down_for, now);
+    let removed = RemovedWriters::of(state, &down_for, moment);
     own.recheck_at = removed.fence_left.map(|left| moment.elapsed + left);
-    let (waiting, held_back) = due_tasks(state, &removed, now, pass);
+    let (waiting, held_back) = due_tasks(state, &removed, moment, pass);
     let cluster = &mut own.cluster;
     let mut decided = decide(state, cluster, waiting, now);
     decided.unplaced.extend(held_back);
@@ -154,14 +154,14 @@ type HeldBack = Vec<(TaskId, Vec<Refusal>)>;
 fn due_tasks<'a>(
     state: &'a State,
     removed: &RemovedWriters<'_>,
-    now: Timestamp,
+    now: Moment,
     pass: &mut Pass,
 ) -> (Vec<&'a Task>, HeldBack) {
     let mut waiting = Vec::new();
     let mut held_back = Vec::new();
     for task in state.tasks_unassigned() {
-        match task.not_before.filter(|&at| at > now) {
-            Some(at) => pass.wake_after(at.since(now)),
+        match delay_left(task, now).filter(|left| !left.is_zero()) {
+            Some(left) => pass.wake_after(left),
             None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
             None => match volume_waits::before_placement(state, removed, task) {
                 Some(refusal) => held_back.push((task.id, vec![refusal])),
@@ -414,12 +414,12 @@ impl Reconciler for SchedulerLoop {
         // A wake-up without a change comes from the timer of a task whose delay has passed.
         let is_fence_over = self.recheck_at.take_if(|at| *at <= now.elapsed).is_some();
         let relevant = std::mem::take(&mut self.relevant) || is_fence_over;
-        let due = |task: &Task| task.not_before.is_some_and(|at| at <= now.wall);
+        let due = |task: &Task| delay_left(task, now) == Some(Duration::ZERO);
         let Placed { mut pass, again } =
             if relevant || state.tasks_unassigned().any(|task| due(task)) {
                 plan(self, state, now, ids)
             } else {
-                Placed { pass: delays(state, now.wall), again: false }
+                Placed { pass: delays(state, now), again: false }
             };
         if again {
             self.relevant = true;
@@ -437,12 +437,18 @@ impl Reconciler for SchedulerLoop {
 }
 
 /// Only the wake-up of the next delayed task.
-fn delays(state: &State, now: Timestamp) -> Pass {
+fn delays(state: &State, now: Moment) -> Pass {
     let mut pass = Pass::default();
     state
         .tasks_unassigned()
-        .filter_map(|task| task.not_before)
-        .filter(|&at| at > now)
-        .for_each(|at| pass.wake_after(at.since(now).max(Duration::from_millis(1))));
+        .filter_map(|task| delay_left(task, now))
+        .filter(|left| !left.is_zero())
+        .for_each(|left| pass.wake_after(left.max(Duration::from_millis(1))));
     pass
+}
+
+/// The rest of the task's restart delay, if it has one. A clock that is set back makes it no longer than it was.
+fn delay_left(task: &Task, now: Moment) -> Option<Duration> {
+    let (made, due) = (task.meta.created_at, task.not_before?);
+    Some(due.since(now.wall).min(due.since(made).saturating_sub(now.age(made))))
 }

@@ -1,8 +1,8 @@
 //! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
 //! hold nothing that changes with time.
 
-use crate::rules::IdSource;
-use crate::rules::task::is_on_down_node;
+use crate::rules::{IdSource, Moment};
+use crate::rules::task::{is_on_down_node, longest_fence_timeout};
 use crate::rules::volumes::changes::{operation, operation_name, set_policy};
 use crate::rules::volumes::placement::check_layout;
 use crate::rules::volumes::protection::followed;
@@ -28,11 +28,9 @@ impl<'a> RemovedWriters<'a> {
     pub(super) fn of(
         state: &'a State,
         down_for: &BTreeMap<NodeId, Duration>,
-        now: Timestamp,
+        now: Moment,
     ) -> Self {
-        let timeout = state
-            .cluster()
-            .map_or(fence::TIMEOUT_DEFAULT, |cluster| cluster.longest_fence_timeout(now));
+        let timeout = longest_fence_timeout(state, now);
         let stopping = state.services_removed().flat_map(|service| {
             state.tasks_by_service(service.id).chain(state.one_offs_of(service.id))
         });

@@ -71,4 +71,5 @@ pub(crate) mod volumes;
 
 pub(crate) use failure::{Effect, Failure, level_refusal, no_cluster, rpc_error};
 pub use ids::IdSource;
-pub use pass::{Moment, Pass};
+pub(crate) use pass::CLOCK_STEP_MAX;
+pub use pass::{CLOCK_SETBACK_MAX, Moment, Pass};

@@ -6,7 +6,7 @@
 
 use super::orchestrator::task_for_slot;
 use super::service::live_service;
-use super::task::orphan;
+use super::task::{longest_fence_timeout, orphan};
 use super::{Failure, IdSource, Moment, Pass, expansion, rollback, validate};
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
@@ -52,7 +52,7 @@ pub(crate) fn creation(
     validate::container(&service.spec)?;
     let slot = slot(state, &service, request)?;
     let too_large = || Failure::invalid("the placeholders make the task's spec too large");
-    let moment = Moment { wall: now, elapsed: Duration::ZERO };
+    let moment = Moment::from(now);
     let replica = task_for_slot(state, &service, slot, moment, ids).ok_or_else(too_large)?;
     let mut task = Task {
         id: request.id,
@@ -199,7 +199,7 @@ fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
 /// that is down has been known to be.
 pub(crate) fn clean_up(
     state: &State,
-    now: Timestamp,
+    now: Moment,
     down_for: &BTreeMap<NodeId, Duration>,
 ) -> Pass {
     let mut pass = Pass::default();
@@ -229,7 +229,7 @@ pub(crate) fn end(task: &Task) -> Option<StoreAction> {
 }
 
 /// How long the task may stay as it is. `None`: its command runs or its image is being pulled, however long that takes.
-fn time_left(state: &State, task: &Task, now: Timestamp) -> Option<Duration> {
+fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let status = &task.status;
     let is_unwanted = task.desired > TaskState::Running
         || state.service(task.service_id).is_none_or(|service| service.pending_delete);
@@ -241,19 +241,17 @@ fn time_left(state: &State, task: &Task, now: Timestamp) -> Option<Duration> {
     let has_process = status.container.as_ref().is_some_and(|container| container.pid != 0);
     let is_busy =
         status.state == TaskState::Preparing || (status.state == TaskState::Running && has_process);
-    (!is_busy).then(|| WAIT_MAX.saturating_sub(now.since(task.meta.updated_at)))
+    (!is_busy).then(|| WAIT_MAX.saturating_sub(now.age(task.meta.updated_at)))
 }
 
 /// Handles a task whose node has been down for `silence`. Its client is cut off long before it is given up.
-fn give_up(state: &State, task: &Task, now: Timestamp, silence: Duration, pass: &mut Pass) {
-    let cluster = state.cluster();
-    let fence =
-        cluster.map_or(fence::TIMEOUT_DEFAULT, |cluster| cluster.longest_fence_timeout(now));
+fn give_up(state: &State, task: &Task, now: Moment, silence: Duration, pass: &mut Pass) {
+    let fence = longest_fence_timeout(state, now);
     let left = WAIT_MAX.max(fence + fence::MARGIN).saturating_sub(silence);
     if !left.is_zero() {
         pass.wake_after(left);
     } else if task.volumes.is_empty() || task.on_partition == OnPartition::Stop {
-        pass.actions.extend(orphan(task, now, "its node is down"));
+        pass.actions.extend(orphan(task, now.wall, "its node is down"));
     } else {
         // Only its node can prove that it no longer writes.
         pass.actions.extend(end(task));

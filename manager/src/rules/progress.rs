@@ -17,7 +17,7 @@ use std::time::Duration;
 /// All tasks must stay as they are for this long, because a program that can't run ends at once.
 pub(crate) const STABLE_FOR: Duration = Duration::from_secs(1);
 
-pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServiceProgress {
+pub(crate) fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     if service.spec.schedule.is_some() {
         return ServiceProgress { phase: Phase::Converged, ..ServiceProgress::default() };
     }
@@ -47,7 +47,7 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         }
         Some(update) if update.state.is_moving() => Phase::Converging,
         _ if wanted.len() as u64 == desired && wanted.iter().all(has_arrived) => {
-            final_phase(state, service, &wanted, now)
+            final_phase(state, service, &wanted, now.wall)
         }
         // Outside of an update there is nothing to roll back to. The task runs on, but nobody should wait for it.
         _ => {
@@ -55,7 +55,7 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
             missed.map_or(Phase::Converging, Phase::Failed)
         }
     };
-    let phase = canary_failure(state, service, now).map_or(phase, Phase::Failed);
+    let phase = canary_failure(state, service, now.wall).map_or(phase, Phase::Failed);
     let rolled_back = update.filter(|update| update.state == UpdateState::RollbackCompleted);
     let nested = nested::of(state, service).map(|found| {
         format!("{}. `shoal svc explain {}` has the way out", found.reason(), service.spec.name)
@@ -200,7 +200,7 @@ fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
             0
         }
     }
-    let now = Moment { wall, elapsed: Duration::ZERO };
+    let now = Moment::from(wall);
     plan_service(state, service, now, None, &BTreeMap::new(), Verdict::NoObjection, &UnusedIds)
         .actions
         .is_empty()

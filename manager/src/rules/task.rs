@@ -1,10 +1,12 @@
 //! Questions about one task that several parts of the manager ask: whether it serves, and whether it may stay on its node.
 
+use super::Moment;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::{Mount, MountKind, OnPartition, Placement};
-use shoal_model::{Availability, Node, NodeId, NodeState, Task, TaskState, TaskStatus, Timestamp};
+use shoal_model::{Availability, Node, NodeId, NodeState, Task, TaskState, TaskStatus, Timestamp, fence};
 use shoal_scheduler::{constraint, platform_matches};
+use std::time::Duration;
 
 /// The task runs and serves. A running task that is not ready yet is still starting; a task last seen on a node that is
 /// down is not known to be running.
@@ -62,6 +64,18 @@ pub(crate) fn is_released(node: &Node, task: &Task) -> bool {
 pub(crate) fn is_on_down_node(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
+}
+
+/// The longest fence timeout that a node may be going by. A jump of the clock does not end the time in which a former,
+/// longer one still counts.
+pub(crate) fn longest_fence_timeout(state: &State, now: Moment) -> Duration {
+    let Some(cluster) = state.cluster() else { return fence::TIMEOUT_DEFAULT };
+    let longest_ever = cluster.longest_fence_timeout(Timestamp(i64::MIN));
+    match now.since_jump {
+        // The store keeps a former timeout for at most twice its length and the margin.
+        Some(steady) if steady < longest_ever * 2 + fence::MARGIN => longest_ever,
+        Some(_) | None => cluster.longest_fence_timeout(now.wall),
+    }
 }
 
 /// Marks a task as orphaned, without waiting for its node's report.

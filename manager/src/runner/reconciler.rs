@@ -2,10 +2,11 @@
 
 use crate::consensus::ProposeError;
 use crate::context::Context;
-use crate::rules::{IdSource, Moment, Pass};
+use crate::rules::{CLOCK_STEP_MAX, IdSource, Moment, Pass};
 use crate::store::{Change, State, WatchItem, Watcher};
 use shoal_model::Author;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
+use shoal_model::time::ClockWatch;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -76,6 +77,8 @@ pub(crate) async fn run<R: Reconciler>(context: Context, mut reconciler: R) {
 
 async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     let started = Instant::now();
+    let skipped = context.clock.skipped();
+    let mut clock = ClockWatch::new(CLOCK_STEP_MAX);
     let mut watcher = context.store.watch();
     let mut is_full = true;
     let mut changes = 0;
@@ -83,7 +86,8 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     let mut full_pass_at = started + FULL_PASS_PERIOD;
     loop {
         let state = context.store.view();
-        let now = Moment { wall: context.clock.now(), elapsed: started.elapsed() };
+        let elapsed = started.elapsed() + context.clock.skipped().saturating_sub(skipped);
+        let now = Moment::read(&mut clock, context.clock.now(), elapsed);
         let is_long = std::mem::take(&mut changes) >= CHANGES_IN_LONG_PASS
             || (is_full && state.tasks_len() >= TASKS_IN_LONG_PASS);
         let mut plan = || {

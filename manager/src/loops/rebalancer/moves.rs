@@ -75,7 +75,7 @@ pub(super) fn advance(
     else {
         return pass.actions.extend([ended(0), stop(current.new)]);
     };
-    match proof_left(state, service, new, now.wall, led_for) {
+    match proof_left(state, service, new, now, led_for) {
         Ok(Duration::ZERO) => pass.actions.push(stop(current.old)),
         Ok(left) => pass.wake_after(left),
         Err(why) => {
@@ -107,7 +107,7 @@ fn proof_left(
     state: &State,
     service: &Service,
     new: &Task,
-    now: Timestamp,
+    now: Moment,
     led_for: Option<Duration>,
 ) -> Result<Duration, MoveError> {
     let status = &new.status;
@@ -125,14 +125,14 @@ fn proof_left(
         // A node that has died still counts as ready for this long. Only after this time is it certain that the node
         // was alive at the end of the probation.
         let blindness = (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX);
-        let passed = now.since(new.meta.updated_at).saturating_sub(service.rollout().probation());
+        let passed = now.age(new.meta.updated_at).saturating_sub(service.rollout().probation());
         left.saturating_add(blindness.saturating_sub(passed.min(led_for)))
     });
     if let Some(left) = probation.filter(|left| is_node_ready || !left.is_zero()) {
         return Ok(left);
     }
     let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));
-    let left = limit.saturating_sub(now.since(new.advanced_at.unwrap_or(new.meta.created_at)));
+    let left = limit.saturating_sub(now.age(new.advanced_at.unwrap_or(new.meta.created_at)));
     if left.is_zero() {
         Err(MoveError::Stalled { limit, task_error: status.err.clone() })
     } else {

@@ -66,7 +66,7 @@ fn behind_address(world: &World) -> usize {
 }
 
 fn phase(world: &World) -> Phase {
-    progress::of(&world.state, &world.service("web"), world.wall()).phase
+    progress::of(&world.state, &world.service("web"), world.wall().into()).phase
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod backups;
 mod canary;
+mod clocks;
 mod conditions;
 mod convergence;
 mod cron;

@@ -1,5 +1,6 @@
 //! Previews: what goes with them, and what stays.
 
+use super::clocks::DAY_S;
 use super::stacks::{LONG, PRUNE, deploy, service, shop};
 use super::volume_steps::{find, volume_step};
 use super::world::{Host, World};
@@ -35,6 +36,23 @@ fn a_preview_goes_with_all_that_it_has_made_an_hour_after_its_last_deployment() 
     world.skip(HOUR / 4);
     world.wait(LONG);
     assert_eq!(counts(&world), [0; 4]);
+}
+
+#[test]
+fn a_clock_that_is_a_day_ahead_removes_no_preview_early() {
+    for is_new_leader in [false, true] {
+        let mut world = previewed();
+        world.jump(DAY_S);
+        if is_new_leader {
+            world.restart_loops();
+        }
+        world.settle();
+        world.skip(HOUR * 9 / 10);
+        assert_eq!(counts(&world), [1, 1, 0, 1]);
+        world.skip(HOUR / 10);
+        world.wait(LONG);
+        assert_eq!(counts(&world), [0; 4]);
+    }
 }
 
 #[test]

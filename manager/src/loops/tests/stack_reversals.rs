@@ -302,7 +302,7 @@ fn fates(world: &World) -> String {
 fn notes(world: &World) -> String {
     let stack = world.state.stack_by_name("shop").unwrap();
     let now = world.wall();
-    let views = Order::new(&world.state, stack, now).views(&world.state, stack, now);
+    let views = Order::new(&world.state, stack, now.into()).views(&world.state, stack, now);
     let notes: Vec<_> = views.into_iter().filter_map(|view| Some(view.standing?.note)).collect();
     notes.join("; ")
 }

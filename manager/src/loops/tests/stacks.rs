@@ -1,5 +1,6 @@
 //! Deployments of stacks: order, failures, and what others do meanwhile.
 
+use super::clocks::DAY_S;
 use super::world::World;
 use crate::control::stack_commit::{next_stack, trial};
 use crate::loops::deployer::{Deployer, EXPIRY};
@@ -96,6 +97,24 @@ fn a_waiting_service_is_left_alone_after_a_removal_or_the_timeout() {
 }
 
 #[test]
+fn a_jump_of_the_clock_does_not_time_a_deployment_out() {
+    for is_new_leader in [false, true] {
+        let mut world = deployed();
+        world.starting.insert(world.service("db").id);
+        deploy(&mut world, shop("2"), DeployOptions { timeout_ms: Some(60_000), ..PRUNE });
+        world.settle();
+        world.jump(DAY_S);
+        if is_new_leader {
+            world.restart_loops();
+        }
+        world.wait(Duration::from_secs(59));
+        assert_eq!(stages(&world), "Releasing Released Waiting");
+        world.wait(Duration::from_secs(2));
+        assert!(stages(&world).contains("timed out"));
+    }
+}
+
+#[test]
 fn a_later_change_of_a_waiting_service_wins() {
     let mut world = deployed();
     hold_db(&mut world, "2");
@@ -170,7 +189,7 @@ fn a_service_is_not_pruned_for_a_successor_that_is_refused() {
     items[2] = with_data(items[2].clone());
     deploy(&mut world, items, PRUNE);
     // The first pass writes the secret, which is then removed before the turn of its service.
-    let now = Moment { wall: world.wall(), elapsed: Duration::ZERO };
+    let now = Moment::from(world.wall());
     let pass = Deployer::default().plan(&world.state, now, &CountingIds::after(1 << 41));
     world.apply(pass.actions);
     let key = ObjectKey::Secret(world.state.secrets().next().unwrap().id);

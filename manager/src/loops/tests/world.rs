@@ -12,7 +12,7 @@ use crate::loops::reaper::Reaper;
 use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
 use crate::rules::allocator::Addresses;
-use crate::rules::{IdSource, Moment, allocator};
+use crate::rules::{CLOCK_STEP_MAX, IdSource, Moment, allocator};
 use crate::runner::Reconciler;
 use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
@@ -21,6 +21,7 @@ use shoal_model::network::{
     Attachment, IpamConfig, NetworkAttachment, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
 use shoal_model::spec::OnPartition;
+use shoal_model::time::ClockWatch;
 use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, Meta, Network, NetworkId, Node,
     NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Resources, Service, ServiceId,
@@ -60,6 +61,11 @@ pub(super) enum Host {
 pub(super) struct World {
     pub(super) state: State,
     now: Duration,
+    /// By how many seconds the leader's wall clock is wrong.
+    clock_error_s: i64,
+    clock: ClockWatch,
+    /// When the loops began.
+    led_since: Duration,
     pub(super) ids: Ids,
     orchestrator: Orchestrator,
     scheduler: SchedulerLoop,
@@ -99,6 +105,9 @@ impl World {
             allocator: new_allocator(&confirmed),
             confirmed,
             now: Duration::from_secs(1_000),
+            clock_error_s: 0,
+            clock: ClockWatch::new(CLOCK_STEP_MAX),
+            led_since: Duration::ZERO,
             ids: Ids::default(),
             orchestrator: Orchestrator::default(),
             scheduler: SchedulerLoop::default(),
@@ -124,7 +133,7 @@ impl World {
     }
 
     pub(super) fn wall(&self) -> Timestamp {
-        Timestamp::from_unix(self.now)
+        Timestamp(Timestamp::from_unix(self.now).0 + Timestamp::from_seconds(self.clock_error_s).0)
     }
 
     /// Applies one entry, notifies every loop, and checks the invariants.
@@ -166,6 +175,9 @@ impl World {
         self.deployer.reset(&self.state);
         self.volumes = VolumeLoop::default();
         self.volumes.reset(&self.state);
+        self.previews = PreviewLoop::default();
+        self.clock = ClockWatch::new(CLOCK_STEP_MAX);
+        self.led_since = self.now;
     }
 
     /// From now on, releases wait for these verdicts.
@@ -177,7 +189,8 @@ impl World {
     pub(super) fn settle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             self.now += Duration::from_nanos(1);
-            let moment = Moment { wall: self.wall(), elapsed: self.now };
+            let wall = self.wall();
+            let moment = Moment::read(&mut self.clock, wall, self.now - self.led_since);
             let before = self.state.version();
             let plan = self.deployer.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
@@ -336,9 +349,14 @@ impl World {
 
     /// A manager whose clock is behind takes over.
     pub(super) fn set_back(&mut self, time: Duration) {
-        self.now -= time;
+        self.jump(-time.as_secs().cast_signed());
         self.restart_loops();
         self.settle();
+    }
+
+    /// The wall clock is set, and no time passes.
+    pub(super) fn jump(&mut self, seconds: i64) {
+        self.clock_error_s += seconds;
     }
 
     pub(super) fn set_node_state(&mut self, node_id: NodeId, state: NodeState) {

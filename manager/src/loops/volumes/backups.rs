@@ -2,7 +2,7 @@
 //! leaders act on the same time. The same write asks the other volumes of the group for a backup with the same id.
 
 use super::inputs::Inputs;
-use crate::rules::Pass;
+use crate::rules::{CLOCK_SETBACK_MAX, Pass};
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{backed_up_with, fail_backup, update};
 use shoal_model::command::{Object, StoreAction};
@@ -29,10 +29,6 @@ const EMPTY_BYTES_MAX: u64 = 64 << 10;
 
 /// The longest that a backup waits for that of another volume of its group, which may hang, before it goes alone.
 const GROUP_GRACE: Duration = Duration::from_secs(300);
-
-/// If the clock is further than this behind the times that are already handled, it must have been corrected, and the
-/// schedule goes back with it.
-const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let Some(policy) = volume.policy.backup.clone() else { return };

@@ -78,7 +78,7 @@ fn convert(
     {
         let wait =
             if last.stopped_for.is_zero() { CONVERSION_RETRY } else { CONVERSION_RETRY_AFTER_STOP };
-        let left = wait.saturating_sub(inputs.now.since(last.at));
+        let left = wait.saturating_sub(inputs.moment.age(last.at));
         if !left.is_zero() {
             pass.wake_after(left);
             let why = last.error.as_deref().unwrap_or("its data is still a plain directory");

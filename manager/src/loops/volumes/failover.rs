@@ -86,7 +86,7 @@ fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
             on_partition: OnPartition::Stop,
             ..Task::clone(task)
         };
-        match DownNodes::new(state, service, inputs.now, inputs.down_for).of(&fenced) {
+        match DownNodes::new(state, service, inputs.moment, inputs.down_for).of(&fenced) {
             NodePresence::Lost => Duration::ZERO,
             NodePresence::Awaited(left) => left,
             NodePresence::Present => RETRY,
@@ -98,7 +98,7 @@ fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
         .iter()
         .filter(|operation| operation.source == Source::Copy && operation.error.is_some());
     let left = fences
-        .chain(failed.map(|operation| RETRY.saturating_sub(inputs.now.since(operation.at))))
+        .chain(failed.map(|operation| RETRY.saturating_sub(inputs.moment.age(operation.at))))
         .max();
     if let Some(left) = left.filter(|left| !left.is_zero()) {
         pass.wake_after(left);

@@ -1,7 +1,7 @@
 //! The inputs of a decision about a volume.
 
 use crate::claims::{CheckedReport, NodeReports};
-use crate::rules::IdSource;
+use crate::rules::{IdSource, Moment};
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume};
@@ -13,6 +13,8 @@ use std::time::Duration;
 pub(super) struct Inputs<'a> {
     pub(super) state: &'a State,
     pub(super) now: Timestamp,
+    /// The same time, for measuring waits.
+    pub(super) moment: Moment,
     /// For how long each node that is down has been known to be.
     pub(super) down_for: &'a BTreeMap<NodeId, Duration>,
     pub(super) reports: &'a BTreeMap<NodeId, Arc<NodeReports>>,

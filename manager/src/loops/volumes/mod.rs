@@ -202,7 +202,7 @@ impl Reconciler for VolumeLoop {
         let mut due = self.take_due(now.elapsed);
         let down_for = self.silence.watch(state, now.elapsed);
         let inputs =
-            Inputs { state, now: now.wall, down_for: &down_for, reports: &self.reports, ids };
+            Inputs { state, now: now.wall, moment: now, down_for: &down_for, reports: &self.reports, ids };
         let mut failovers = BTreeMap::new();
         for volume in due.iter().filter_map(|id| state.volume(*id)) {
             let mut own = Pass::default();

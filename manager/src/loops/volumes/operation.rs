@@ -237,7 +237,7 @@ fn check_time(
     let reading =
         Duration::from_secs(volume.status.size_bytes.unwrap_or(0) / SLOW_DISK_BYTES_PER_S);
     let limit = FINISH_TIME_MIN + reading + Duration::from_nanos(stop_grace.unwrap_or(0));
-    let left = limit.saturating_sub(inputs.now.since(stopped_at));
+    let left = limit.saturating_sub(inputs.moment.in_this_term().age(stopped_at));
     if left.is_zero() {
         return Err(OperationError::TooSlow { seconds: limit.as_secs() });
     }

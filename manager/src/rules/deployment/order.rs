@@ -3,7 +3,7 @@
 use super::standing;
 use super::steps::is_one_off;
 use crate::rules::crashes::Crashes;
-use crate::rules::progress;
+use crate::rules::{Moment, progress};
 use crate::store::State;
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
 use shoal_model::spec::FailureAction;
@@ -28,7 +28,7 @@ pub(crate) struct Order<'a> {
 }
 
 impl<'a> Order<'a> {
-    pub(crate) fn new(state: &'a State, stack: &Stack, now: Timestamp) -> Self {
+    pub(crate) fn new(state: &'a State, stack: &Stack, now: Moment) -> Self {
         let parts = state.parts_of(stack.current.deployment_id);
         let services: Vec<_> = parts.filter_map(|part| part.item.service()).collect();
         let observed = stack.deployment.members.iter().map(|member| {
@@ -135,21 +135,21 @@ pub(crate) fn is_deferred(stack: &Stack, member: &Member) -> bool {
 }
 
 /// Why the deployment gives up on a job or a canary that has not converged. A job that is only slow is waited for.
-fn overdue(state: &State, stack: &Stack, service: &Service, now: Timestamp) -> Option<String> {
+fn overdue(state: &State, stack: &Stack, service: &Service, now: Moment) -> Option<String> {
     let deadline = service.spec.update_deadline_ms.map_or(DEADLINE, Duration::from_millis);
-    let is_late = |began: Timestamp| !deadline.is_zero() && now.since(began) >= deadline;
+    let is_late = |began: Timestamp| !deadline.is_zero() && now.age(began) >= deadline;
     if is_one_off(&service.spec) {
         if !is_late(service.rerun_at.unwrap_or(service.meta.created_at)) {
             return None;
         }
-        let crashes = Crashes::of(state, service, now);
+        let crashes = Crashes::of(state, service, now.wall);
         let is_looping = state.tasks_by_service(service.id).any(|task| crashes.is_looping(task));
         return is_looping.then(|| format!("the job still keeps failing after {deadline:?}"));
     }
     let is_starting = stack.undecided_canary().is_some()
         && stack.deployment.canary_stage == CanaryStage::Starting;
-    let began = service.update_status.as_ref()?.started_at.max(stack.deployment.started_at);
-    (is_starting && service.canary().is_some() && is_late(began))
+    let began = [service.update_status.as_ref()?.started_at, stack.deployment.started_at];
+    (is_starting && service.canary().is_some() && began.into_iter().all(is_late))
         .then(|| format!("the canary has not become ready within {deadline:?}"))
 }
 

@@ -293,7 +293,7 @@ fn is_failing(state: &State, service: &Service, now: Timestamp) -> bool {
     let status = service.update_status.as_ref();
     let crashes = Crashes::of(state, service, now);
     status.is_some_and(|status| status.state.is_paused() && !status.held)
-        || matches!(progress::of(state, service, now).phase, Phase::Failed(_))
+        || matches!(progress::of(state, service, now.into()).phase, Phase::Failed(_))
         || state.tasks_by_service(service.id).any(|task| crashes.is_looping(task))
 }
 

@@ -6,16 +6,11 @@
 use super::inputs::{Inputs, NodePresence, is_wanted};
 use super::new_task::TaskFactory;
 use super::places::{end, is_live};
-use crate::rules::{Pass, rollback};
+use crate::rules::{CLOCK_SETBACK_MAX, Pass, rollback};
 use crate::store::holds_node;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::schedule::{Overlap, RunState, Schedule};
 use shoal_model::{NodeState, Service, ServiceMode, Task, TaskState};
-use std::time::Duration;
-
-/// If the clock is further than this behind the times that are already handled, it must have been corrected, and the
-/// schedule goes back with it. Otherwise one wrong date on a leader would stop the job until that date.
-const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
 /// `fill` plans the tasks of the current run.
 pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce() -> Pass) -> Pass {

@@ -37,12 +37,13 @@ pub(super) fn left(
     let hopeful = progress.steps.iter().filter(|step| step.stage != Stage::Failed);
     let advanced = hopeful.filter_map(|step| step.new?.advanced_at);
     let ended = retired.chain(failed).map(|task| task.meta.updated_at);
-    let last = ended.chain(advanced).fold(status.started_at, Ord::max);
+    let ages = ended.chain(advanced).map(|at| inputs.now.age(at));
+    let idle = ages.fold(inputs.now.age(status.started_at), Ord::min);
     // Time without a leader and jumps of the clock do not count towards the deadline.
     let steady_for = inputs.steady_for?;
-    let left = allowed.saturating_sub(inputs.now.wall.since(last).min(steady_for));
+    let left = allowed.saturating_sub(idle.min(steady_for));
     let new = progress.steps.iter().filter_map(|step| step.new);
-    let waited = new.filter_map(|task| ports::waited(inputs.state, task, inputs.now.wall)).max();
+    let waited = new.filter_map(|task| ports::waited(inputs.state, task, inputs.now)).max();
     let for_port = ports::deadline(&service.spec).zip(waited);
     Some(
         for_port
@@ -91,7 +92,7 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
 pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
     let mut new = progress.steps.iter().filter_map(|step| step.new);
     let missed_port =
-        |task| ports::missed_port(inputs.state, inputs.service, task, inputs.now.wall);
+        |task| ports::missed_port(inputs.state, inputs.service, task, inputs.now);
     if let Some(why) = new.find_map(missed_port) {
         return why;
     }
@@ -103,7 +104,7 @@ pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
             err => format!(": `{}` {what}: {err}", task.name()),
         }
     };
-    let cause = match obstacle(inputs.state, inputs.service, inputs.now.wall) {
+    let cause = match obstacle(inputs.state, inputs.service, inputs.now) {
         Some(Obstacle::Stuck(task)) => with_error(task, "is stuck"),
         Some(Obstacle::Starting(task)) => with_error(task, "is not serving"),
         Some(Obstacle::OnProbation(_)) | None => String::new(),

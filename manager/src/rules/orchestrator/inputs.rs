@@ -1,11 +1,11 @@
 //! The inputs of a decision about one service.
 
 use crate::rules::judge::Verdict;
-use crate::rules::task::is_released;
+use crate::rules::task::{is_released, longest_fence_timeout};
 use crate::rules::{IdSource, Moment};
 use crate::store::State;
 use shoal_model::spec::OnPartition;
-use shoal_model::{NodeId, NodeState, Service, Task, TaskState, Timestamp, fence};
+use shoal_model::{NodeId, NodeState, Service, Task, TaskState, fence};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
     pub(crate) now: Moment,
-    /// For how long this leader has run without a stall or a jump of the wall clock. `None`: updates have no deadlines.
+    /// For how long this leader has run without a stall. `None`: updates have no deadlines.
     pub(crate) steady_for: Option<Duration>,
     /// What the requests say about the update or the canary.
     pub(crate) verdict: Verdict,
@@ -86,13 +86,11 @@ impl<'a> DownNodes<'a> {
     pub(crate) fn new(
         state: &'a State,
         service: &Service,
-        now: Timestamp,
+        now: Moment,
         down_for: &'a BTreeMap<NodeId, Duration>,
     ) -> Self {
         let down_limit = state.heartbeats().down_limit;
-        let fence_timeout = state
-            .cluster()
-            .map_or(fence::TIMEOUT_DEFAULT, |cluster| cluster.longest_fence_timeout(now));
+        let fence_timeout = longest_fence_timeout(state, now);
         let own_limit = service.spec.down_limit_ms.map_or(down_limit, Duration::from_millis);
         let fence = fence_timeout + fence::MARGIN;
         Self {

@@ -53,7 +53,7 @@ pub(crate) fn plan_service(
         steady_for,
         verdict,
         ids,
-        down_nodes: DownNodes::new(state, service, now.wall, down_for),
+        down_nodes: DownNodes::new(state, service, now, down_for),
         versions: 0..=u64::MAX,
     };
     let corrections = ports::corrections(state, service);
@@ -97,7 +97,7 @@ pub(crate) fn task_for_slot(
     ids: &dyn IdSource,
 ) -> Option<Task> {
     let down_for = BTreeMap::new();
-    let down_nodes = DownNodes::new(state, service, now.wall, &down_for);
+    let down_nodes = DownNodes::new(state, service, now, &down_for);
     let inputs = Inputs {
         state,
         service,

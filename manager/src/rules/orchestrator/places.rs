@@ -3,7 +3,7 @@
 use super::inputs::{Inputs, NodePresence, Place, is_wanted};
 use super::new_task::TaskFactory;
 use super::restart::{self, Verdict};
-use crate::rules::Pass;
+use crate::rules::{Moment, Pass};
 use crate::rules::defaults::{moved_port, route_ports};
 use crate::rules::expansion::container_of;
 use crate::store::{State, holds_node};
@@ -107,10 +107,10 @@ pub(crate) fn probation_left(
     state: &State,
     service: &Service,
     task: &Task,
-    now: Timestamp,
+    now: Moment,
 ) -> Option<Duration> {
     let serves = is_serving(task) && !state.node(task.node_id?)?.is_down();
-    serves.then(|| service.rollout().probation().saturating_sub(now.since(task.meta.updated_at)))
+    serves.then(|| service.rollout().probation().saturating_sub(now.age(task.meta.updated_at)))
 }
 
 pub(crate) fn end(task: &Task, desired: TaskState) -> StoreAction {
@@ -275,7 +275,7 @@ fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Ve
     let is_new = |task: &Task| Some(generation(task)) == newest_generation;
     let newest = live().filter(|task| is_new(task)).max_by_key(|task| standing(task));
     let left =
-        newest.and_then(|task| probation_left(inputs.state, inputs.service, task, inputs.now.wall));
+        newest.and_then(|task| probation_left(inputs.state, inputs.service, task, inputs.now));
     let keeps_both = left != Some(Duration::ZERO) || inputs.verdict.keeps_old_tasks();
     // The oldest, because a later one is from an interrupted update and has not proved itself either.
     let old = live().find(|task| !is_new(task) && is_serving(task)).unwrap_or(best);

@@ -1,10 +1,11 @@
 //! Tasks that wait for the ports of their routes: which ports these are, and for how long the tasks may wait.
 
 use super::places::is_live;
+use crate::rules::Moment;
 use crate::rules::defaults::route_ports;
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::{Service, ServiceSpec, Task, TaskState, Timestamp};
+use shoal_model::{Service, ServiceSpec, Task, TaskState};
 use std::time::Duration;
 
 /// The time that a program has to open its port, unless the spec has a deadline. It is enough for a slow runtime and a
@@ -43,10 +44,10 @@ pub(super) fn deadline(spec: &ServiceSpec) -> Option<Duration> {
 }
 
 /// For how long only a closed port has kept the task from serving. Its record has not changed since that began.
-pub(super) fn waited(state: &State, task: &Task, now: Timestamp) -> Option<Duration> {
+pub(super) fn waited(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let node = state.node(task.node_id?)?;
     let waits = is_live(task) && task.status.awaits_port && !task.status.ready && !node.is_down();
-    waits.then(|| now.since(task.meta.updated_at))
+    waits.then(|| now.age(task.meta.updated_at))
 }
 
 /// Says that the task has not opened its port in time, and what to do. `None` if that is not so.
@@ -54,7 +55,7 @@ pub(crate) fn missed_port(
     state: &State,
     service: &Service,
     task: &Task,
-    now: Timestamp,
+    now: Moment,
 ) -> Option<String> {
     let deadline = deadline(&service.spec)?;
     let why = task.status.err.trim_start_matches("not ready: ");

@@ -3,6 +3,7 @@
 use super::inputs::{Place, is_wanted};
 use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
 use super::restart::ended_badly;
+use crate::rules::Moment;
 use crate::store::{State, check_fit, holds_node};
 use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
 use shoal_model::task::{ExitRecord, RefusalKind};
@@ -55,15 +56,15 @@ pub(super) struct Step<'a> {
 pub(super) struct Progress<'a> {
     state: &'a State,
     service: &'a Service,
-    now: Timestamp,
+    now: Moment,
     started_at: Timestamp,
     /// The places in the order of replacement: those with the least to lose come first.
     pub(super) steps: Vec<Step<'a>>,
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn of(state: &'a State, service: &'a Service, now: Timestamp) -> Self {
-        let started_at = service.update_status.as_ref().map_or(now, |status| status.started_at);
+    pub(super) fn of(state: &'a State, service: &'a Service, now: Moment) -> Self {
+        let started_at = service.update_status.as_ref().map_or(now.wall, |status| status.started_at);
         let mut progress = Self { state, service, now, started_at, steps: Vec::new() };
         let mut steps: Vec<_> = places(service, state.tasks_by_service(service.id))
             .into_iter()
@@ -149,7 +150,7 @@ impl<'a> Progress<'a> {
     pub(super) fn window_left(&self, task: &Task) -> Option<Duration> {
         let window_ns = if task.status.has_flapped() { 0 } else { self.service.window_ns() };
         let window = Duration::from_nanos(window_ns);
-        self.serves(task).then(|| window.saturating_sub(self.now.since(task.meta.updated_at)))
+        self.serves(task).then(|| window.saturating_sub(self.now.age(task.meta.updated_at)))
     }
 
     /// A volume has one writer at a time, a fenced task never runs beside another, and a job that runs to completion never
@@ -318,7 +319,7 @@ pub(crate) enum Obstacle<'a> {
 pub(crate) fn obstacle<'a>(
     state: &'a State,
     service: &'a Service,
-    now: Timestamp,
+    now: Moment,
 ) -> Option<Obstacle<'a>> {
     let progress = Progress::of(state, service, now);
     let first = |stage| progress.at(&[stage]).find_map(|step| step.new);

@@ -15,12 +15,12 @@ use super::restart::{Verdict, judge};
 use crate::rules::access::Later;
 use crate::rules::allocator::{self, AllocationError};
 use crate::rules::volumes::protection::for_rollback;
-use crate::rules::{Pass, rollback, validate};
+use crate::rules::{Moment, Pass, rollback, validate};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
 use shoal_model::survey::Score;
-use shoal_model::{Service, ServiceSpec, Task, TaskState, Timestamp};
+use shoal_model::{Service, ServiceSpec, Task, TaskState};
 use std::time::Duration;
 
 /// The most blocked places that an update skips. If more are blocked, the spec is the likely cause, and further
@@ -42,15 +42,20 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
     if !has_old && !status.is_some_and(|status| status.state.is_moving()) {
         return;
     }
-    let progress = Progress::of(inputs.state, service, inputs.now.wall);
+    let progress = Progress::of(inputs.state, service, inputs.now);
     let new = progress.steps.iter().filter_map(|step| step.new);
     new.flat_map(|task| {
-        [probation_left(inputs.state, service, task, inputs.now.wall), progress.window_left(task)]
+        [probation_left(inputs.state, service, task, inputs.now), progress.window_left(task)]
     })
     .flatten()
     .filter(|left| !left.is_zero())
     .for_each(|left| pass.wake_after(left));
     match status {
+        // The update knows its own tasks, and so its failures, by their being made after its start.
+        Some(status) if status.state.is_moving() && inputs.now.is_ahead(status.started_at) => {
+            let status = UpdateStatus { started_at: inputs.now.wall, ..status.clone() };
+            pass.actions.push(with_status(service, status));
+        }
         Some(status) if status.state.is_moving() => advance(inputs, &progress, status, pass),
         Some(status)
             if status.awaits_start
@@ -198,24 +203,23 @@ fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> 
     let started = started.filter_map(|step| {
         // A rollback keeps the tasks that the update had not reached. They are no batch that it has to wait for.
         let new = step.new.filter(|task| task.spec_version >= inputs.service.spec_version)?;
-        Some(took_over_at(step, new))
+        Some(since_takeover(step, new, inputs.now))
     });
     let failed = progress.steps.iter().filter_map(|step| step.failures.first());
-    let last = started.chain(failed.map(|task| task.meta.updated_at)).max()?;
-    let passed = inputs.now.wall.since(last);
+    let passed = started.chain(failed.map(|task| inputs.now.age(task.meta.updated_at))).min()?;
     (passed < delay).then(|| delay - passed)
 }
 
-/// When `new` began to serve in its place.
+/// How long ago `new` began to serve in its place.
 ///
 /// The record of a task that crashes or flaps changes each time. That must neither restart the delay nor end it, so for such a
 /// task the end of its predecessor counts.
-fn took_over_at(step: &Step<'_>, new: &Task) -> Timestamp {
+fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     if new.status.restarts == 0 && !new.status.has_flapped() {
-        return new.meta.updated_at;
+        return now.age(new.meta.updated_at);
     }
     let replaced = step.tasks.tasks.iter().filter(|task| !is_wanted(task));
-    replaced.map(|task| task.meta.updated_at).fold(new.meta.created_at, Ord::max)
+    replaced.map(|task| now.age(task.meta.updated_at)).fold(now.age(new.meta.created_at), Ord::min)
 }
 
 /// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still starting.
@@ -257,13 +261,13 @@ fn is_exhausted(progress: &Progress<'_>) -> bool {
 
 /// Ends the update once the monitor windows are over. They are measured by the managers' clock: a node's may differ.
 fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
-    let now = inputs.now.wall;
+    let now = inputs.now;
     let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);
-    let ends = done
+    let left = done
         .filter(|task| task.status.restarts == 0 && !task.status.has_flapped())
-        .filter_map(|task| Some(task.meta.updated_at.plus(Duration::from_nanos(task.monitor_ns?))));
-    if let Some(end) = ends.max().filter(|&end| end > now) {
-        pass.wake_after(end.since(now));
+        .filter_map(|task| Duration::from_nanos(task.monitor_ns?).checked_sub(now.age(task.meta.updated_at)));
+    if let Some(left) = left.max().filter(|left| !left.is_zero()) {
+        pass.wake_after(left);
         return;
     }
     let keeps_old = |step: &&Step<'_>| step.stage != Stage::Absent && !step.old.is_empty();
@@ -279,7 +283,7 @@ fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, p
         Some(why) => (UpdateState::Completed, format!("update completed; {why}")),
         None => (UpdateState::Completed, "update completed".to_owned()),
     };
-    let status = UpdateStatus { state, completed_at: Some(now), message, ..*status };
+    let status = UpdateStatus { state, completed_at: Some(now.wall), message, ..*status };
     pass.actions.push(with_status(inputs.service, status));
 }
 

@@ -30,7 +30,6 @@ use shoal_model::{
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 const WEB: ServiceId = ServiceId::from_bits(SHOP.bits);
 
@@ -300,7 +299,7 @@ pub(super) fn update(
 
 /// Runs the leader's loop until it has nothing to do.
 pub(super) async fn run_deployer(world: &World) {
-    let now = Moment { wall: Timestamp(1), elapsed: Duration::ZERO };
+    let now = Moment::from(Timestamp(1));
     // No id of an earlier run comes again.
     let first_id = (1 + world.store.view().version().0) << 40;
     let (mut deployer, ids) = (Deployer::default(), CountingIds::after(first_id));

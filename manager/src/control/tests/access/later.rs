@@ -25,7 +25,6 @@ use shoal_model::stack::{
 use shoal_model::survey::Score;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, Timestamp};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 const APP: ServiceId = ServiceId::from_bits(7);
 const HOST_IS_TAKEN: &str = "another stack uses its host name";
@@ -422,7 +421,7 @@ fn member(world: &World, name: &str) -> Member {
 /// Lets the orchestrator act on a verdict about [`APP`], and returns the status of its update.
 async fn judge(world: &World, verdict: Verdict) -> UpdateStatus {
     let state = world.store.view();
-    let now = Moment { wall: Timestamp(1), elapsed: Duration::ZERO };
+    let now = Moment::from(Timestamp(1));
     let (service, ids) = (state.service(APP).unwrap(), CountingIds::after(1 << 50));
     let pass =
         orchestrator::plan_service(&state, service, now, None, &BTreeMap::new(), verdict, &ids);
