@@ -19,6 +19,7 @@ use shoal_model::volume::Repository;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, OperationId, Timestamp, level};
+use shoal_manager::rules::CLOCK_SETBACK_MAX;
 use shoal_volumes::VolumeError;
 use shoal_volumes::cluster_backup::{self, Contents, Found, SealedState};
 use shoal_wire::v1::cluster::StateSummary;
@@ -300,10 +301,13 @@ fn wanted(state: &State) -> Option<OperationId> {
 }
 
 fn is_due(state: &State) -> bool {
-    let next = state.cluster().and_then(|cluster| {
-        cluster.backup_policy.as_ref()?.schedule.as_ref()?.next_after(cluster.backups.handled_until)
-    });
-    next.is_some_and(|next| next <= Timestamp::from(SystemTime::now()))
+    let Some(cluster) = state.cluster() else { return false };
+    let handled_until = cluster.backups.handled_until;
+    let schedule = cluster.backup_policy.as_ref().and_then(|policy| policy.schedule.as_ref());
+    let now = Timestamp::from(SystemTime::now());
+    // A backup brings the schedule back to a clock that was corrected. It would otherwise wait for the wrong date.
+    let is_set_back = handled_until.since(now) > CLOCK_SETBACK_MAX;
+    schedule.and_then(|it| it.next_after(handled_until)).is_some_and(|next| next <= now || is_set_back)
 }
 
 /// The images that services run or can roll back to, each with whether one runs it.
