@@ -527,9 +527,8 @@ impl Handler<ProbeDone> for ContainerActor {
     fn handle(&mut self, message: ProbeDone, ctx: &mut Self::Context) -> Self::Result {
         self.state.run().filter(|run| run.number == message.run)?;
         let check = self.record.config.healthcheck.clone()?;
-        let since_start = crate::clock::now().since(self.stored.started_at.unwrap_or_default());
         let health = self.health.as_mut()?;
-        let changed = health::record(health, &check, message.probe, since_start);
+        let changed = health::record(health, &check, message.probe, message.since_start);
         let status = health.status;
         let event =
             changed.map(|status| self.event(&format!("health_status: {}", status.as_str())));

@@ -94,6 +94,8 @@ message!(GetProbeSite => Result<Option<ProbeSite>>);
 pub(crate) struct ProbeDone {
     pub(crate) run: u64,
     pub(crate) probe: HealthProbe,
+    /// For how long the run had lasted then.
+    pub(crate) since_start: Duration,
 }
 message!(ProbeDone => Option<HealthStatus>);
 
@@ -116,10 +118,12 @@ pub(crate) async fn probe_loop(prober: Prober) {
     let limit = or(check.timeout_ns, TIMEOUT_DEFAULT);
     let mut status = HealthStatus::Starting;
     let mut at_once = prober.at_once;
+    // The wall clock is read only once. A jump must not end the start period of a database that is recovering.
+    let (head_start, began) = (crate::clock::now().since(prober.started), Instant::now());
+    let since_start = || head_start + began.elapsed();
     loop {
-        let since_start = crate::clock::now().since(prober.started);
         let starting = status == HealthStatus::Starting
-            && since_start < Duration::from_nanos(check.start_period_ns);
+            && since_start() < Duration::from_nanos(check.start_period_ns);
         let pause = if starting {
             or(check.start_interval_ns, START_INTERVAL_DEFAULT)
         } else {
@@ -129,7 +133,7 @@ pub(crate) async fn probe_loop(prober: Prober) {
             tokio::time::sleep(pause).await;
         }
         let Some(probe) = run_probe(&prober.site, cmd.clone(), limit).await else { continue };
-        let done = ProbeDone { run: prober.run, probe };
+        let done = ProbeDone { run: prober.run, probe, since_start: since_start() };
         match prober.actor.send(done).await {
             Ok(Some(now)) => status = now,
             Ok(None) | Err(_) => return,
