@@ -5,6 +5,7 @@
 use parking_lot::Mutex;
 use shoal_engine::RemovedLog;
 use shoal_model::node::DiskShortage;
+use shoal_model::time::ClockWatch;
 use shoal_model::{ContainerId, ServiceId, TaskId, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, DirBuilder};
@@ -13,11 +14,13 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 
 /// How long a log stays after its container was removed.
 const KEPT_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// After the clock was set by more than this, logs count their age anew.
+const CLOCK_STEP_MAX: Duration = Duration::from_secs(60);
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// The limit while the disk is nearly full.
 const KEPT_BYTES_SHORT_MAX: u64 = 16 << 20;
@@ -138,13 +141,16 @@ impl KeptLogs {
 
     /// Keeps the logs within their limits, until it is dropped. It sleeps while nothing is due.
     pub async fn run(self, mut shortage: watch::Receiver<Option<DiskShortage>>) {
+        let (mut clock, began) = (ClockWatch::new(CLOCK_STEP_MAX), Instant::now());
         loop {
             let is_short = shortage.borrow_and_update().is_some();
             self.is_short.store(is_short, Ordering::Relaxed);
             let bytes_max = if is_short { KEPT_BYTES_SHORT_MAX } else { KEPT_BYTES_MAX };
             let logs = self.clone();
             let now = SystemTime::now().into();
-            let pruned = shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now)).await;
+            clock.look(now, began.elapsed());
+            let age_max = clock.since_jump(began.elapsed()).unwrap_or(Duration::MAX);
+            let pruned = shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now, age_max)).await;
             let pause = pruned.unwrap_or(Ok(KEPT_AGE_MAX)).unwrap_or_else(|err| {
                 tracing::warn!(%err, "failed to remove old logs of tasks");
                 KEPT_AGE_MAX
@@ -159,13 +165,14 @@ impl KeptLogs {
     }
 
     /// Removes what is too old or too much, and returns the time until the next log is too old. The service that takes
-    /// the most loses its oldest log first, so that a crash loop does not displace the logs of others.
-    fn prune(&self, bytes_max: u64, now: Timestamp) -> io::Result<Duration> {
+    /// the most loses its oldest log first, so that a crash loop does not displace the logs of others. No log counts as
+    /// older than `age_max`.
+    fn prune(&self, bytes_max: u64, now: Timestamp, age_max: Duration) -> io::Result<Duration> {
         let mut services = BTreeMap::<_, (u64, VecDeque<_>)>::new();
         let mut surplus = Vec::new();
         let mut pause = KEPT_AGE_MAX;
         for log in self.list()? {
-            let left = log.removed.plus(KEPT_AGE_MAX).since(now);
+            let left = KEPT_AGE_MAX.saturating_sub(now.since(log.removed).min(age_max));
             if left.is_zero() {
                 surplus.push(log);
                 continue;
@@ -230,7 +237,7 @@ mod tests {
         offer(&logs, root.path(), 1, 2, "");
         (10..20).for_each(|created| offer(&logs, root.path(), 2, created, "crash"));
         let now = Timestamp::from(SystemTime::now());
-        let pause = logs.prune(3 * LOG_BYTES_MIN, now).unwrap();
+        let pause = logs.prune(3 * LOG_BYTES_MIN, now, Duration::MAX).unwrap();
         let kept = logs.list().unwrap();
         assert_eq!(Vec::from_iter(kept.iter().map(|it| it.created.0)), [1, 18, 19]);
         assert_eq!(
@@ -238,7 +245,10 @@ mod tests {
             (3, "last words")
         );
         assert_eq!(now.plus(pause), kept[0].removed.plus(KEPT_AGE_MAX));
-        logs.prune(KEPT_BYTES_MAX, now.plus(KEPT_AGE_MAX)).unwrap();
+        // The day is only a jump of the clock.
+        logs.prune(KEPT_BYTES_MAX, now.plus(KEPT_AGE_MAX), Duration::ZERO).unwrap();
+        assert_eq!(logs.list().unwrap(), kept);
+        logs.prune(KEPT_BYTES_MAX, now.plus(KEPT_AGE_MAX), Duration::MAX).unwrap();
         assert_eq!(logs.list().unwrap(), []);
     }
 }
