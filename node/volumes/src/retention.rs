@@ -5,14 +5,17 @@
 
 use crate::restic::{Restic, Snapshot};
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
+use shoal_model::time::ClockWatch;
 use shoal_model::volume::Retention;
 use shoal_model::volume::checks::REPAIR_ADVICE;
 use shoal_model::volume::policy::KEEP_ALL_FOR_DEFAULT;
 use shoal_model::volume::status::Backups;
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime};
 
 /// The key of the tag with the id of the backup, on snapshots that are of one instant with all others that have it.
 pub(crate) const INSTANT: &str = "instant";
@@ -22,6 +25,12 @@ pub(crate) const WITH: &str = "with";
 /// How far the clock of the node that made an earlier backup may be ahead.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
 const DAY_SECONDS: i64 = 24 * 3600;
+/// After the clock was set by more than [`CLOCK_ERROR_MAX`], no backup is removed for this long.
+const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
+
+/// There is one wall clock, so the backups of volumes and those of the cluster share what is known about it.
+static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
+static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The backups of one volume, or of the cluster's state.
 pub(crate) struct Series<'a> {
@@ -62,6 +71,14 @@ struct Entry {
     instant: Option<String>,
 }
 
+/// Whether the wall clock has jumped lately. The daemon calls this at its start too, to have a reading to compare with.
+pub(crate) fn is_clock_in_doubt() -> bool {
+    let elapsed = FIRST_LOOK.elapsed();
+    let mut clock = CLOCK.lock();
+    clock.look(SystemTime::now().into(), elapsed);
+    clock.since_jump(elapsed).is_some_and(|steady| steady < PAUSE_AFTER_JUMP)
+}
+
 /// Decides for each series of a group. `leader_time` is a recent time by another clock than this node's.
 pub(crate) async fn choose(
     group: &[Series<'_>],
@@ -82,13 +99,12 @@ pub(crate) async fn choose(
     let listing: Vec<_> = group.iter().map(Series::history).collect();
     let histories = match try_join_all(listing).await {
         Ok(histories) => histories,
-        Err(err) => {
-            let warning = format!("old backups are not removed: {}", chain(&err));
-            removals.iter_mut().for_each(|removal| removal.warnings.push(warning.clone()));
-            return removals;
-        }
+        Err(err) => return put_off(removals, &chain(&err)),
     };
     let now = Timestamp::from(SystemTime::now());
+    if is_clock_in_doubt() {
+        return put_off(removals, "this node's clock has jumped within the last day; check that it is right");
+    }
     let unkept = unkept(&histories, is_whole_group, now, leader_time.min(now));
     for (index, (removal, snapshots)) in removals.iter_mut().zip(unkept).enumerate() {
         let future = histories[index].entries.last().filter(|entry| entry.is_from_future(now));
@@ -98,6 +114,13 @@ pub(crate) async fn choose(
         removal.prunes = group[index].is_pruning_due(now);
         removal.snapshots = snapshots;
     }
+    removals
+}
+
+/// Removes nothing, and says why.
+fn put_off(mut removals: Vec<Removal>, why: &str) -> Vec<Removal> {
+    let warning = format!("old backups are not removed: {why}");
+    removals.iter_mut().for_each(|removal| removal.warnings.push(warning.clone()));
     removals
 }
 

@@ -69,6 +69,7 @@ impl VolumeSupervisor {
     ///
     /// `runtime` makes the containers of rehearsals. It must not share its directory of secrets with that of the agent.
     pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
+        crate::retention::is_clock_in_doubt();
         let data_root = engine.options().data_root.clone();
         shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
         Self {
