@@ -11,7 +11,7 @@ use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkWireguard};
 use shoal_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 /// The key of a peer that exists only to be removed. Nobody has its private key.
 const BIN_KEY: [u8; 32] = [0x53; 32];
@@ -63,6 +63,31 @@ pub(super) struct KernelDevice {
     configured: BTreeMap<NodeId, DevicePeer>,
     /// Nodes that use their next key already.
     moved: BTreeSet<NodeId>,
+    handshakes: Handshakes,
+}
+
+/// The ages of the peers' last handshakes. The kernel dates them by the wall clock, so after a jump of that clock every
+/// session would seem to be over.
+#[derive(Debug, Default)]
+struct Handshakes {
+    /// For each key, the kernel's date and its age at the last look.
+    known: BTreeMap<[u8; 32], (SystemTime, Duration)>,
+    looked_at: Option<Instant>,
+}
+
+impl Handshakes {
+    fn follow(&mut self, dates: impl Iterator<Item = ([u8; 32], SystemTime)>, wall: SystemTime, now: Instant) {
+        let passed = self.looked_at.replace(now).map_or(Duration::MAX, |last| now - last);
+        let aged = dates.map(|(key, date)| match self.known.get(&key) {
+            Some((known, age)) if *known == date => (key, (date, age.saturating_add(passed))),
+            _ => (key, (date, wall.duration_since(date).unwrap_or_default().min(passed))),
+        });
+        self.known = aged.collect();
+    }
+
+    fn age(&self, key: &[u8; 32]) -> Option<Duration> {
+        self.known.get(key).map(|(_, age)| *age)
+    }
 }
 
 impl KernelDevice {
@@ -91,7 +116,7 @@ impl KernelDevice {
             }
             Err(err) => return Err(failed(err)),
         }
-        Ok(Self { name: name.to_owned(), configured: BTreeMap::new(), moved: BTreeSet::new() })
+        Ok(Self { name: name.to_owned(), configured: BTreeMap::new(), moved: BTreeSet::new(), handshakes: Handshakes::default() })
     }
 
     pub(super) async fn make(&mut self, spec: DeviceSpec) -> Result<u16, KernelError> {
@@ -156,7 +181,8 @@ impl KernelDevice {
     pub(super) async fn status(&mut self) -> Result<DeviceStatus, KernelError> {
         let read = self.read().await?;
         self.follow_keys(&read.peers).await?;
-        let now = SystemTime::now();
+        let dates = read.peers.iter().filter_map(|(key, peer)| Some((*key, peer.handshake?)));
+        self.handshakes.follow(dates, SystemTime::now(), Instant::now());
         let peers = self.configured.iter().map(|(node, peer)| {
             let next = peer.next_key.filter(|_| self.moved.contains(node));
             let key = next.unwrap_or(peer.public_key);
@@ -164,7 +190,7 @@ impl KernelDevice {
                 return (*node, DevicePeerStatus::default());
             };
             let age =
-                found.handshake.map(|at| now.duration_since(at).unwrap_or_default().as_millis());
+                self.handshakes.age(&key).map(|age| age.as_millis());
             let status = DevicePeerStatus {
                 public_key: key,
                 endpoint: found.endpoint,
@@ -359,6 +385,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_jump_of_the_wall_clock_does_not_age_a_handshake() {
+        let (mut handshakes, began) = (Handshakes::default(), Instant::now());
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let mut age = |date, wall, elapsed| {
+            let dates = [([1; 32], at(date))].into_iter();
+            handshakes.follow(dates, at(wall), began + Duration::from_secs(elapsed));
+            handshakes.age(&[1; 32]).unwrap().as_secs()
+        };
+        assert_eq!(age(1_000, 1_030, 0), 30);
+        assert_eq!(age(1_000, 90_000, 1), 31);
+        assert_eq!(age(1_000, 500, 200), 230);
+        assert_eq!(age(501, 90_000, 202), 2);
+    }
+
+    #[test]
     fn a_block_is_withdrawn_in_the_update_that_ends_a_key_change() {
         let node = NodeId::from_bits(1);
         let block: IpNet = "10.0.1.16/28".parse().unwrap();
@@ -369,7 +410,7 @@ mod tests {
         };
         let configured = peers([1; 32], Some([2; 32]), BTreeSet::from([block]));
         let mut device =
-            KernelDevice { name: String::new(), configured, moved: BTreeSet::from([node]) };
+            KernelDevice { name: String::new(), configured, moved: BTreeSet::from([node]), handshakes: Handshakes::default() };
         let changes = device.changes_to(&peers([2; 32], None, BTreeSet::new()), None);
         let binned = changes.into_iter().find_map(|(key, change)| match change {
             Change::Set { peer, .. } if key == BIN_KEY => Some(peer.allowed),

@@ -7,10 +7,11 @@ use super::paths::{Paths, difference};
 use super::types::{MeshOptions, MeshPeerStatus, MeshPlan, device_name};
 use crate::netd::{DevicePeer, DeviceSpec, DeviceStatus, PeerUpdate};
 use shoal_model::network::WireGuardDescription;
+use shoal_model::time::{ClockWatch, Jump};
 use shoal_model::{NodeId, Version};
 use shoal_spawn::{beat, blocking};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// How often peers are looked after.
@@ -21,6 +22,8 @@ const TICK_DURING_CHANGE: Duration = Duration::from_millis(100);
 const SWITCH_TURN: Duration = Duration::from_millis(100);
 /// Further nodes share turns, so that the last one stays well within its lease.
 const SWITCH_TURNS_MAX: usize = 8;
+/// A smaller step back of the clock delays a handshake by no more than one of its retries.
+const CLOCK_STEP_MAX: Duration = Duration::from_secs(5);
 
 type Answer<T> = oneshot::Sender<Result<T, MeshError>>;
 
@@ -50,6 +53,10 @@ pub(super) struct Worker {
     made: watch::Sender<u64>,
     netd: watch::Receiver<u64>,
     left: bool,
+    clock: ClockWatch,
+    started: Instant,
+    /// The clock was set back, and the next key is not made yet.
+    needs_key: bool,
 }
 
 type Started = (Worker, watch::Receiver<WireGuardDescription>, watch::Receiver<u64>);
@@ -83,6 +90,9 @@ impl Worker {
             made,
             netd,
             left: false,
+            clock: ClockWatch::new(CLOCK_STEP_MAX),
+            started: Instant::now(),
+            needs_key: false,
         };
         worker.netd.mark_unchanged();
         worker.remember_port(port).await?;
@@ -262,6 +272,10 @@ impl Worker {
         if self.left || self.plan.is_none() {
             return;
         }
+        if let Err(err) = self.follow_clock().await {
+            let err = shoal_model::error::chain(&err);
+            tracing::error!(err, "the node's WireGuard key could not be changed");
+        }
         let looked = match self.backend.status().await {
             Ok(status) => {
                 self.observe(&status);
@@ -273,6 +287,22 @@ impl Worker {
             let err = shoal_model::error::chain(&err);
             tracing::warn!(err, "WireGuard device maintenance failed");
         }
+    }
+
+    /// Changes the key after the wall clock was set back. The kernel dates each handshake by that clock, and a peer
+    /// ignores one that is older than the last from the same key. Two such nodes would lose each other within three
+    /// minutes. The userspace device counts on from its start, so it needs no new key.
+    async fn follow_clock(&mut self) -> Result<(), MeshError> {
+        let jump = self.clock.look(SystemTime::now().into(), self.started.elapsed());
+        if let Some(Jump::Back(step)) = jump.filter(|_| !self.backend.is_userspace()) {
+            tracing::warn!(?step, "the clock was set back, so the node changes its WireGuard key");
+            self.needs_key = true;
+        }
+        if self.needs_key {
+            self.prepare_key().await?;
+            self.needs_key = false;
+        }
+        Ok(())
     }
 
     fn observe(&mut self, status: &DeviceStatus) {
