@@ -14,6 +14,8 @@ pub(crate) struct Case {
     pub(crate) not: &'static [(&'static str, &'static str)],
     /// How many tests the program may leave out by itself.
     pub(crate) ignored: u32,
+    /// Options for the program.
+    pub(crate) options: &'static [&'static str],
     pub(crate) env: &'static [(&'static str, &'static str)],
     /// Longest time, by the guest's clock.
     pub(crate) seconds_max: u32,
@@ -29,6 +31,7 @@ impl Case {
         tests: &[],
         not: &[],
         ignored: 0,
+        options: &[],
         env: &[],
         seconds_max: 300,
     };
@@ -88,6 +91,16 @@ pub(crate) const CASES: &[Case] = &[
             "root_published_port_answers_on_every_node_and_shows_the_clients_address",
             "root_mesh_is_checked_and_its_keys_are_changed_on_demand",
         ],
+        ..Case::WHOLE
+    },
+    // It comes last, because a failure leaves the guest's clock wrong.
+    Case {
+        name: "clock",
+        about: "a cluster whose clock jumps by a day, both ways",
+        package: "shoal-tests",
+        tests: &["root_a_clock_that_jumps_by_a_day_stops_no_task_and_deletes_no_data"],
+        options: &["--include-ignored"],
+        seconds_max: 600,
         ..Case::WHOLE
     },
 ];

@@ -61,7 +61,8 @@ fn start(kernel: &Kernel, initrd: &Path, disk: &Path) -> Result<Child> {
     command.args(["-serial", "stdio"]);
     command.arg("-kernel").arg(kernel.image());
     command.arg("-initrd").arg(initrd);
-    command.args(["-append", "console=ttyS0 panic=-1 loglevel=4 quiet"]);
+    // The last word tells a test that it may set the clock.
+    command.args(["-append", "console=ttyS0 panic=-1 loglevel=4 quiet shoal.guest"]);
     // Nothing on the disk outlives the machine.
     let drive = format!("file={},if=virtio,format=raw,cache=unsafe", disk.display());
     command.arg("-drive").arg(drive);

@@ -64,6 +64,7 @@ fn run(case: &Case, plan: &Plan) -> Result<u32> {
         command.args(["--skip", test]);
     }
     command
+        .args(case.options)
         .env_clear()
         .envs([("PATH", SEARCH_PATH), ("HOME", "/root"), ("TMPDIR", SCRATCH)])
         .env("RUST_TEST_THREADS", "1")

@@ -24,6 +24,12 @@ fn root_the_platforms_of_a_built_image_outlive_its_manager() {
 }
 
 #[test]
+#[ignore = "it sets the clock, so it runs only in `cargo xtask guest clock`"]
+fn root_a_clock_that_jumps_by_a_day_stops_no_task_and_deletes_no_data() {
+    with_cluster(1, 1, async |test| tell(test, "clock", &[]).await);
+}
+
+#[test]
 fn root_secrets_and_configs_reach_only_their_nodes_in_each_version() {
     story("secrets");
 }

@@ -409,8 +409,12 @@ mod tests {
             BTreeMap::from([(node, peer)])
         };
         let configured = peers([1; 32], Some([2; 32]), BTreeSet::from([block]));
-        let mut device =
-            KernelDevice { name: String::new(), configured, moved: BTreeSet::from([node]), handshakes: Handshakes::default() };
+        let mut device = KernelDevice {
+            name: String::new(),
+            configured,
+            moved: BTreeSet::from([node]),
+            handshakes: Handshakes::default(),
+        };
         let changes = device.changes_to(&peers([2; 32], None, BTreeSet::new()), None);
         let binned = changes.into_iter().find_map(|(key, change)| match change {
             Change::Set { peer, .. } if key == BIN_KEY => Some(peer.allowed),
