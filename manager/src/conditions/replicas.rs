@@ -202,7 +202,8 @@ impl<'a> Place<'a> {
         let is_retry = task.not_before.is_some() || self.last_end(task).is_some_and(has_failed);
         let service = self.state.service(task.service_id);
         !status.state.is_terminal()
-            && service.is_none_or(|service| missed_port(self.state, service, task, now.into()).is_none())
+            && service
+                .is_none_or(|service| missed_port(self.state, service, task, now.into()).is_none())
             && status.refusals.is_empty()
             && status.has_had_no_fault()
             && !status.exits.iter().any(ExitRecord::is_success)

@@ -165,7 +165,8 @@ fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option
         let cause = Cause::Quoted(status.message.trim_start_matches("update paused: ").to_owned());
         return Some(stuck("has paused", cause).graded(Severity::Notice, status.held));
     }
-    let found = status.state.is_moving().then(|| obstacle(inputs.state, service, inputs.now.into()));
+    let found =
+        status.state.is_moving().then(|| obstacle(inputs.state, service, inputs.now.into()));
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
     let refusal = task.status.refusals.iter().max_by_key(|refusal| refusal.nodes);
     let cause = refusal.map_or_else(|| Cause::Quoted(task.status.err.clone()), Cause::from);

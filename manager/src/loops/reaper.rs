@@ -11,9 +11,7 @@ use crate::store::{Change, Entity, State, holds_node};
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
-use shoal_model::{
-    NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume,
-};
+use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -101,7 +101,8 @@ mod tests {
             assert_eq!(self.state.nodes_len(), nodes);
             let wall = Timestamp::from_seconds(at.into());
             let elapsed = Duration::from_secs(at.into());
-            let pass = self.slowdown.plan(&self.state, Moment { wall, elapsed, since_jump: None }, &NoIds);
+            let pass =
+                self.slowdown.plan(&self.state, Moment { wall, elapsed, since_jump: None }, &NoIds);
             pass.actions.into_iter().for_each(|action| self.apply(action));
             self.state.slowdown()
         }

@@ -1,12 +1,12 @@
 //! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
 //! hold nothing that changes with time.
 
-use crate::rules::{IdSource, Moment};
 use crate::rules::task::{is_on_down_node, longest_fence_timeout};
 use crate::rules::volumes::changes::{operation, operation_name, set_policy};
 use crate::rules::volumes::placement::check_layout;
 use crate::rules::volumes::protection::followed;
 use crate::rules::volumes::stamps;
+use crate::rules::{IdSource, Moment};
 use crate::store::{State, holds_node, slot_of};
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
@@ -25,11 +25,7 @@ pub(super) struct RemovedWriters<'a> {
 }
 
 impl<'a> RemovedWriters<'a> {
-    pub(super) fn of(
-        state: &'a State,
-        down_for: &BTreeMap<NodeId, Duration>,
-        now: Moment,
-    ) -> Self {
+    pub(super) fn of(state: &'a State, down_for: &BTreeMap<NodeId, Duration>, now: Moment) -> Self {
         let timeout = longest_fence_timeout(state, now);
         let stopping = state.services_removed().flat_map(|service| {
             state.tasks_by_service(service.id).chain(state.one_offs_of(service.id))

@@ -197,11 +197,7 @@ fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
 
 /// Ends the one-off tasks that nobody waits for, and deletes those that have ended. `down_for` gives how long each node
 /// that is down has been known to be.
-pub(crate) fn clean_up(
-    state: &State,
-    now: Moment,
-    down_for: &BTreeMap<NodeId, Duration>,
-) -> Pass {
+pub(crate) fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration>) -> Pass {
     let mut pass = Pass::default();
     for task in state.one_offs() {
         let silence = task.node_id.filter(|_| holds_node(task)).and_then(|id| down_for.get(&id));

@@ -4,7 +4,9 @@ use super::Moment;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::{Mount, MountKind, OnPartition, Placement};
-use shoal_model::{Availability, Node, NodeId, NodeState, Task, TaskState, TaskStatus, Timestamp, fence};
+use shoal_model::{
+    Availability, Node, NodeId, NodeState, Task, TaskState, TaskStatus, Timestamp, fence,
+};
 use shoal_scheduler::{constraint, platform_matches};
 use std::time::Duration;
 

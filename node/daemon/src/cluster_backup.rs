@@ -6,6 +6,7 @@ use shoal_api::{InitOptions, StateRepository};
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::manager::{RandomIds, write_backup};
+use shoal_manager::rules::CLOCK_SETBACK_MAX;
 use shoal_manager::rules::IdSource as _;
 use shoal_manager::store::State;
 use shoal_model::control::ControlRequest;
@@ -19,7 +20,6 @@ use shoal_model::volume::Repository;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, OperationId, Timestamp, level};
-use shoal_manager::rules::CLOCK_SETBACK_MAX;
 use shoal_volumes::VolumeError;
 use shoal_volumes::cluster_backup::{self, Contents, Found, SealedState};
 use shoal_wire::v1::cluster::StateSummary;
@@ -307,7 +307,9 @@ fn is_due(state: &State) -> bool {
     let now = Timestamp::from(SystemTime::now());
     // A backup brings the schedule back to a clock that was corrected. It would otherwise wait for the wrong date.
     let is_set_back = handled_until.since(now) > CLOCK_SETBACK_MAX;
-    schedule.and_then(|it| it.next_after(handled_until)).is_some_and(|next| next <= now || is_set_back)
+    schedule
+        .and_then(|it| it.next_after(handled_until))
+        .is_some_and(|next| next <= now || is_set_back)
 }
 
 /// The images that services run or can roll back to, each with whether one runs it.

@@ -150,7 +150,8 @@ impl KeptLogs {
             let now = SystemTime::now().into();
             clock.look(now, began.elapsed());
             let age_max = clock.since_jump(began.elapsed()).unwrap_or(Duration::MAX);
-            let pruned = shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now, age_max)).await;
+            let pruned =
+                shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now, age_max)).await;
             let pause = pruned.unwrap_or(Ok(KEPT_AGE_MAX)).unwrap_or_else(|err| {
                 tracing::warn!(%err, "failed to remove old logs of tasks");
                 KEPT_AGE_MAX

@@ -103,7 +103,10 @@ pub(crate) async fn choose(
     };
     let now = Timestamp::from(SystemTime::now());
     if is_clock_in_doubt() {
-        return put_off(removals, "this node's clock has jumped within the last day; check that it is right");
+        return put_off(
+            removals,
+            "this node's clock has jumped within the last day; check that it is right",
+        );
     }
     let unkept = unkept(&histories, is_whole_group, now, leader_time.min(now));
     for (index, (removal, snapshots)) in removals.iter_mut().zip(unkept).enumerate() {

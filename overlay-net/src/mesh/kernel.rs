@@ -76,7 +76,12 @@ struct Handshakes {
 }
 
 impl Handshakes {
-    fn follow(&mut self, dates: impl Iterator<Item = ([u8; 32], SystemTime)>, wall: SystemTime, now: Instant) {
+    fn follow(
+        &mut self,
+        dates: impl Iterator<Item = ([u8; 32], SystemTime)>,
+        wall: SystemTime,
+        now: Instant,
+    ) {
         let passed = self.looked_at.replace(now).map_or(Duration::MAX, |last| now - last);
         let aged = dates.map(|(key, date)| match self.known.get(&key) {
             Some((known, age)) if *known == date => (key, (date, age.saturating_add(passed))),
@@ -116,7 +121,12 @@ impl KernelDevice {
             }
             Err(err) => return Err(failed(err)),
         }
-        Ok(Self { name: name.to_owned(), configured: BTreeMap::new(), moved: BTreeSet::new(), handshakes: Handshakes::default() })
+        Ok(Self {
+            name: name.to_owned(),
+            configured: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            handshakes: Handshakes::default(),
+        })
     }
 
     pub(super) async fn make(&mut self, spec: DeviceSpec) -> Result<u16, KernelError> {
@@ -189,8 +199,7 @@ impl KernelDevice {
             let Some(found) = read.peers.get(&key) else {
                 return (*node, DevicePeerStatus::default());
             };
-            let age =
-                self.handshakes.age(&key).map(|age| age.as_millis());
+            let age = self.handshakes.age(&key).map(|age| age.as_millis());
             let status = DevicePeerStatus {
                 public_key: key,
                 endpoint: found.endpoint,

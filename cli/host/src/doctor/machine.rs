@@ -64,8 +64,7 @@ pub(super) fn clock() -> Finding {
     if state.maxerror < UNSYNCHRONISED_ERROR_US {
         return Check::Clock.ok("synchronised");
     }
-    let message =
-        "the clock is not synchronised; nodes refuse each other when they differ by an hour";
+    let message = "the clock is not synchronised; schedules, certificates and logins depend on it";
     Check::Clock.warning(message, SET_CLOCK)
 }
 

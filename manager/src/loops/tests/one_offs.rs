@@ -71,7 +71,8 @@ fn only_a_task_without_a_process_has_a_time_limit() {
         let container = ContainerStatus { container_id, pid, exit_code: 0, has_volumes: false };
         let status = TaskStatus { container: Some(container), ..one_off(&world).status };
         world.apply(vec![StoreAction::SetTaskStatus { task_id: ID, status: Box::new(status) }]);
-        let due = |world: &World| clean_up(&world.state, world.wall().into(), &BTreeMap::new()).actions;
+        let due =
+            |world: &World| clean_up(&world.state, world.wall().into(), &BTreeMap::new()).actions;
         assert_eq!(due(&world), []);
         world.skip(WAIT_MAX);
         assert_eq!(due(&world).len(), actions, "pid {pid}");

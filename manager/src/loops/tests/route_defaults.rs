@@ -62,8 +62,9 @@ fn a_start_period_or_a_deadline_gives_a_slow_program_more_time() {
 #[test]
 fn a_first_version_that_does_not_listen_has_failed_and_follows_a_corrected_route() {
     let mut world = site("");
-    let phase =
-        |world: &World| progress::of(&world.state, &world.service("web"), world.wall().into()).phase;
+    let phase = |world: &World| {
+        progress::of(&world.state, &world.service("web"), world.wall().into()).phase
+    };
     play(&mut world, "starting web, scale web 1, wait 119");
     assert_eq!(phase(&world), Phase::Converging);
     play(&mut world, "wait 2, containers 1");

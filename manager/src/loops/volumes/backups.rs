@@ -2,9 +2,9 @@
 //! leaders act on the same time. The same write asks the other volumes of the group for a backup with the same id.
 
 use super::inputs::Inputs;
-use crate::rules::{CLOCK_SETBACK_MAX, Pass};
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{backed_up_with, fail_backup, update};
+use crate::rules::{CLOCK_SETBACK_MAX, Pass};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::error::ReportedError;
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};

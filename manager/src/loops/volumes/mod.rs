@@ -201,8 +201,14 @@ impl Reconciler for VolumeLoop {
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let mut due = self.take_due(now.elapsed);
         let down_for = self.silence.watch(state, now.elapsed);
-        let inputs =
-            Inputs { state, now: now.wall, moment: now, down_for: &down_for, reports: &self.reports, ids };
+        let inputs = Inputs {
+            state,
+            now: now.wall,
+            moment: now,
+            down_for: &down_for,
+            reports: &self.reports,
+            ids,
+        };
         let mut failovers = BTreeMap::new();
         for volume in due.iter().filter_map(|id| state.volume(*id)) {
             let mut own = Pass::default();

@@ -259,7 +259,8 @@ impl<'a> Steps<'a> {
             spec.mode = old.mode.clone();
         }
         spec.registry_auth = spec.registry_auth.or_else(|| old.registry_auth.clone());
-        let has_failed = || matches!(progress::of(state, stored, self.now.into()).phase, Phase::Failed(_));
+        let has_failed =
+            || matches!(progress::of(state, stored, self.now.into()).phase, Phase::Failed(_));
         // A deployment never runs a job that has a schedule.
         let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
         spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());

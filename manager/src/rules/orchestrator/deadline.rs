@@ -91,8 +91,7 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
 /// The reason for the status of an update whose deadline has passed.
 pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
     let mut new = progress.steps.iter().filter_map(|step| step.new);
-    let missed_port =
-        |task| ports::missed_port(inputs.state, inputs.service, task, inputs.now);
+    let missed_port = |task| ports::missed_port(inputs.state, inputs.service, task, inputs.now);
     if let Some(why) = new.find_map(missed_port) {
         return why;
     }

@@ -3,9 +3,9 @@
 use super::inputs::{Inputs, NodePresence, Place, is_wanted};
 use super::new_task::TaskFactory;
 use super::restart::{self, Verdict};
-use crate::rules::{Moment, Pass};
 use crate::rules::defaults::{moved_port, route_ports};
 use crate::rules::expansion::container_of;
+use crate::rules::{Moment, Pass};
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::OnPartition;

@@ -64,7 +64,8 @@ pub(super) struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     pub(super) fn of(state: &'a State, service: &'a Service, now: Moment) -> Self {
-        let started_at = service.update_status.as_ref().map_or(now.wall, |status| status.started_at);
+        let started_at =
+            service.update_status.as_ref().map_or(now.wall, |status| status.started_at);
         let mut progress = Self { state, service, now, started_at, steps: Vec::new() };
         let mut steps: Vec<_> = places(service, state.tasks_by_service(service.id))
             .into_iter()

@@ -265,7 +265,9 @@ fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, p
     let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);
     let left = done
         .filter(|task| task.status.restarts == 0 && !task.status.has_flapped())
-        .filter_map(|task| Duration::from_nanos(task.monitor_ns?).checked_sub(now.age(task.meta.updated_at)));
+        .filter_map(|task| {
+            Duration::from_nanos(task.monitor_ns?).checked_sub(now.age(task.meta.updated_at))
+        });
     if let Some(left) = left.max().filter(|left| !left.is_zero()) {
         pass.wake_after(left);
         return;
