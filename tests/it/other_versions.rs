@@ -1,5 +1,6 @@
 //! Shims, records and requests that this version does not understand. None of them costs a container its life.
 
+use crate::damage::rewrite;
 use crate::harness::{SOON, TestCluster, eventually, shoal_program, with_cluster, with_hosts};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -78,7 +79,7 @@ fn root_records_of_a_later_version_keep_their_bytes_and_the_container_its_networ
             let mut record: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
             record["version"] = json!(2);
             *record.pointer_mut(field).unwrap() = json!("later");
-            fs::write(&path, record.to_string()).unwrap();
+            rewrite(&path, record.to_string());
             (path, record.to_string())
         });
         restart(test).await;

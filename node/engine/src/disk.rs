@@ -1,8 +1,12 @@
 //! Records on disk: a format version and a value, written to a temporary name and renamed.
+//!
+//! Every file has a checksum. The record of a container, a volume, a network or a log queue also has a spare, because
+//! nothing else knows what it says.
 
 use crate::error::{EngineError, Result};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 pub(crate) use shoal_atomic_file::Durability;
+use shoal_atomic_file::state;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -37,9 +41,33 @@ pub(crate) fn write_record<T: Serialize>(
     record: &T,
     durability: Durability,
 ) -> Result<()> {
-    let bytes = serde_json::to_vec(&EnvelopeRef { version: RECORD_VERSION, record })
-        .map_err(|err| EngineError::disk("write", path)(io::Error::other(err)))?;
-    write_file(path, &bytes, 0o600, durability)
+    write_file(path, &encode(path, record)?, 0o600, durability)
+}
+
+/// Writes a record that [`read_record_or_spare`] finds even if its file is damaged or missing.
+pub(crate) fn write_record_and_spare<T: Serialize>(
+    path: &Path,
+    record: &T,
+    durability: Durability,
+) -> Result<()> {
+    state::write_with_spare(path, &encode(path, record)?, durability)
+        .map_err(EngineError::disk("write", path))
+}
+
+fn encode<T: Serialize>(path: &Path, record: &T) -> Result<Vec<u8>> {
+    serde_json::to_vec(&EnvelopeRef { version: RECORD_VERSION, record })
+        .map_err(|err| EngineError::disk("write", path)(io::Error::other(err)))
+}
+
+/// Removes the spare of a record, if it has one.
+pub(crate) fn remove_spare(path: &Path) -> Result<()> {
+    let spare = state::spare_path(path);
+    match fs::remove_file(&spare) {
+        Err(err) if err.kind() != io::ErrorKind::NotFound => {
+            Err(EngineError::disk("remove", spare)(err))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Writes a whole file under a temporary name and renames it.
@@ -49,8 +77,7 @@ pub(crate) fn write_file(
     mode: u32,
     durability: Durability,
 ) -> Result<()> {
-    shoal_atomic_file::replace(path, bytes, mode, durability)
-        .map_err(EngineError::disk("write", path))
+    state::write(path, bytes, mode, durability).map_err(EngineError::disk("write", path))
 }
 
 /// Makes renames and creations in `dir` survive a power cut.
@@ -60,16 +87,35 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
 
 /// Reads a record; `None` when there is no such file.
 pub(crate) fn read_record<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
-    let bytes = match fs::metadata(path) {
-        Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(err) => return Err(EngineError::disk("read", path)(err)),
-        Ok(meta) if meta.len() > RECORD_BYTES_MAX => {
-            return Err(bad(path, format!("it has more than {RECORD_BYTES_MAX} bytes")));
-        }
-        Ok(_) => fs::read(path).map_err(EngineError::disk("read", path))?,
-    };
+    check_size(path)?;
+    found(path, state::parse(path, |bytes| decode(path, bytes)))
+}
+
+/// Reads a record of [`write_record_and_spare`]; `None` when there is neither a file nor a spare.
+pub(crate) fn read_record_or_spare<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+    check_size(path)?;
+    found(path, state::parse_with_spare(path, |bytes| decode(path, bytes)))
+}
+
+fn check_size(path: &Path) -> Result<()> {
+    if fs::metadata(path).is_ok_and(|meta| meta.len() > RECORD_BYTES_MAX) {
+        return Err(bad(path, format!("it has more than {RECORD_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}
+
+fn found<T>(path: &Path, read: io::Result<Result<T>>) -> Result<Option<T>> {
+    match read {
+        Ok(decoded) => decoded.map(Some),
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(err) if state::is_damage(&err) => Err(bad(path, err.to_string())),
+        Err(err) => Err(EngineError::disk("read", path)(err)),
+    }
+}
+
+fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T> {
     let version: VersionOnly =
-        serde_json::from_slice(&bytes).map_err(|err| bad(path, err.to_string()))?;
+        serde_json::from_slice(bytes).map_err(|err| bad(path, err.to_string()))?;
     if version.version != RECORD_VERSION {
         return Err(bad(
             path,
@@ -80,15 +126,28 @@ pub(crate) fn read_record<T: DeserializeOwned>(path: &Path) -> Result<Option<T>>
         ));
     }
     let envelope: Envelope<T> =
-        serde_json::from_slice(&bytes).map_err(|err| bad(path, err.to_string()))?;
-    Ok(Some(envelope.record))
+        serde_json::from_slice(bytes).map_err(|err| bad(path, err.to_string()))?;
+    Ok(envelope.record)
 }
 
 /// Whether a record that can't be read is a whole one of another version of this program.
 pub(crate) fn is_of_other_version(path: &Path) -> bool {
-    let read = fs::read(path).ok();
+    let read = state::read(path).ok();
     let version: Option<VersionOnly> = read.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     version.is_some_and(|found| found.version != RECORD_VERSION)
+}
+
+/// A warning for `info`, if this daemon has found damage.
+pub(crate) fn damage_warning() -> Option<String> {
+    let paths: Vec<_> = state::damaged().iter().map(|it| format!("`{}`", it.display())).collect();
+    (!paths.is_empty()).then(|| {
+        format!(
+            "WARNING: files of the daemon were damaged or missing, so the disk may be failing: {}. \
+             Their content was not used, and the daemon's log says what replaced it. Check the \
+             disk and your backups. This warning ends when the daemon restarts",
+            paths.join(", ")
+        )
+    })
 }
 
 fn bad(path: &Path, reason: String) -> EngineError {
@@ -136,7 +195,7 @@ mod tests {
         assert!(read_record::<Vec<u32>>(&path).unwrap().is_none());
         write_record(&path, &vec![1, 2], Durability::Synced).unwrap();
         assert_eq!(read_record::<Vec<u32>>(&path).unwrap(), Some(vec![1, 2]));
-        fs::write(&path, r#"{"version":2,"record":[]}"#).unwrap();
+        write_file(&path, br#"{"version":2,"record":[]}"#, 0o600, Durability::Cached).unwrap();
         let text = read_record::<Vec<u32>>(&path).unwrap_err().to_string();
         assert!(text.contains("version 2"), "{text}");
         fs::write(&path, r#"{"version":1,"rec"#).unwrap();

@@ -363,7 +363,7 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, BundleError> {
     if fs::metadata(path).map_err(failed)?.len() > RECORD_BYTES_MAX {
         return Err(BundleError::TooLarge { path: path.to_owned() });
     }
-    let bytes = fs::read(path).map_err(failed)?;
+    let bytes = shoal_atomic_file::state::read(path).map_err(failed)?;
     serde_json::from_slice(&bytes)
         .map_err(|source| BundleError::Parse { path: path.to_owned(), source })
 }
@@ -377,7 +377,7 @@ fn write_json<T: Serialize>(
 ) -> Result<(), BundleError> {
     let failed = |source| BundleError::Write { path: path.to_owned(), source };
     let bytes = serde_json::to_vec(value).map_err(|e| failed(e.into()))?;
-    shoal_atomic_file::replace(path, &bytes, 0o600, durability).map_err(failed)
+    shoal_atomic_file::state::write(path, &bytes, 0o600, durability).map_err(failed)
 }
 
 #[cfg(test)]

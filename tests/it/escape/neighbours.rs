@@ -78,7 +78,7 @@ fn root_namespaces_of_a_process_with_a_reused_id_are_not_joined() {
         refused 'non running container' docker run --rm --network container:box busybox true
         refused 'is not running' docker run --rm --pid container:box busybox true
         refused 'is not running' docker run --rm --ipc container:box busybox true
-        cp true-record "$record"
+        mv true-record "$record"
         docker run --rm --network container:box --pid container:box --ipc container:box busybox true
         docker rm -f box; down"#,
     );

@@ -67,7 +67,8 @@ impl ExecDir {
     }
 
     pub(crate) fn code(&self, id: &str) -> Option<i32> {
-        std::fs::read_to_string(self.exit_path(id)).ok()?.parse().ok()
+        let bytes = shoal_atomic_file::state::read(&self.exit_path(id)).ok()?;
+        str::from_utf8(&bytes).ok()?.parse().ok()
     }
 
     /// Waits for the exit code.

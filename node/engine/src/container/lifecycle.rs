@@ -7,7 +7,7 @@ use super::streams;
 use crate::actors::message;
 use crate::config::{Fencing, RestartPolicy};
 use crate::container::stdio::AttachStreams;
-use crate::disk::{self, Durability, blocking};
+use crate::disk::{Durability, blocking};
 use crate::error::{EngineError, Result, chain};
 use crate::event::By;
 use crate::info::ContainerStatus;
@@ -289,10 +289,10 @@ fn change_record(
     record: super::record::ContainerRecord,
     then: impl FnOnce(&mut ContainerActor, &mut Context<ContainerActor>) + 'static,
 ) -> Atomic<Result<()>> {
-    let path = actor.dir.record_path();
+    let dir = actor.dir.clone();
     let work = async move {
         blocking("container record", move || {
-            disk::write_record(&path, &record, record.durability())?;
+            dir.write_record(&record)?;
             Ok(record)
         })
         .await
@@ -324,7 +324,7 @@ impl Handler<By<Update>> for ContainerActor {
             return now(self, Err(err));
         }
         let env = Arc::clone(&self.env);
-        let path = self.dir.record_path();
+        let dir = self.dir.clone();
         let shim = self.state.run().map(|run| run.shim.clone());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let host = &mut Arc::make_mut(&mut record.config).host;
@@ -339,7 +339,7 @@ impl Handler<By<Update>> for ContainerActor {
                 }
             }
             blocking("container record", move || {
-                disk::write_record(&path, &record, record.durability())?;
+                dir.write_record(&record)?;
                 Ok((record, warnings))
             })
             .await

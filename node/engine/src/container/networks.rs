@@ -11,7 +11,7 @@ use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use crate::actors::message;
 use crate::config::network_request::NetworkRequest;
 use crate::config::{ContainerConfig, NetworkMode};
-use crate::disk::{self, Durability, blocking};
+use crate::disk::{Durability, blocking};
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::info::{ContainerStatus, Endpoint};
 use crate::network::{Lease, etc_files, request};
@@ -291,11 +291,7 @@ impl Change {
             .then(|| StateRecord { lease: lease.clone(), ..self.state.clone() });
         let grows = lease.endpoints.len() > self.state.lease.endpoints.len();
         blocking("container record", move || {
-            let record = || {
-                record.iter().try_for_each(|record| {
-                    disk::write_record(&dir.record_path(), record, record.durability())
-                })
-            };
+            let record = || record.iter().try_for_each(|record| dir.write_record(record));
             let state =
                 || state.iter().try_for_each(|state| dir.write_state(state, Durability::Cached));
             if grows { record().and_then(|()| state()) } else { state().and_then(|()| record()) }

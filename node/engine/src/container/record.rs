@@ -189,12 +189,16 @@ impl ContainerDir {
             crate::host::quota::limit(&[&self.upper(), &self.work()], bytes)?;
         }
         crate::images::base_layer::name_writable_layer(&self.0, record.id)?;
-        disk::write_record(&self.record_path(), record, record.durability())
+        self.write_record(record)
+    }
+
+    pub(crate) fn write_record(&self, record: &ContainerRecord) -> Result<()> {
+        disk::write_record_and_spare(&self.record_path(), record, record.durability())
     }
 
     pub(crate) fn write_state(&self, state: &StateRecord, durability: Durability) -> Result<()> {
         let durability = if state.decides_boot { Durability::Synced } else { durability };
-        disk::write_record(&self.state_path(), state, durability)
+        disk::write_record_and_spare(&self.state_path(), state, durability)
     }
 }
 

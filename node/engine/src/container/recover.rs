@@ -52,7 +52,7 @@ pub(crate) async fn warnings(data_root: &Path, images: &ImageStore) -> Result<Ve
 }
 
 fn read_warnings(data_root: &Path, images: &ImageStore) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(disk::damage_warning());
     match images.damaged_lists() {
         Ok(lists) => warnings.extend(lists.iter().map(|path| {
             format!(
@@ -253,9 +253,13 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     if shim.is_none() {
         unless_full(dir.write_state(&state, record.durability()))?;
     }
-    let used = crate::volume::UseVolumes { container: id, names: record.volume_names() };
-    if let Err(err) = env.volumes.send(used).await? {
-        tracing::warn!(container_id = name, err = chain(&err), "a volume of a container is gone");
+    // One by one, so that a volume which is gone does not leave the others open to a prune.
+    for volume in record.volume_names() {
+        let used = crate::volume::UseVolumes { container: id, names: vec![volume] };
+        if let Err(err) = env.volumes.send(used).await? {
+            let err = chain(&err);
+            tracing::warn!(container_id = name, err, "a volume of a container is gone");
+        }
     }
     let start = shim.is_none() && restart::wanted_at_boot(record.restart_policy(), &state);
     let mut kept = env.sources.keep_images(id, &record.mounts);
@@ -304,13 +308,22 @@ fn read_records(
     alive: bool,
 ) -> Result<(ContainerRecord, StateRecord)> {
     let missing = |path| EngineError::Record { path, reason: "it is missing".to_owned() };
-    let record = disk::read_record(&dir.record_path());
+    let record = disk::read_record_or_spare(&dir.record_path());
     let record = match record.and_then(|found| found.ok_or_else(|| missing(dir.record_path()))) {
         Err(err) if alive => salvage_record(dir, id, chain(&err)),
         record => record?,
     };
-    let err = match disk::read_record(&dir.state_path()) {
-        Ok(Some(state)) => return Ok((record, state)),
+    // 0.1.0 does not renew a spare, so one that would undo a running container's start is not believed.
+    let is_believed = !alive || dir.state_path().exists();
+    let err = match disk::read_record_or_spare::<StateRecord>(&dir.state_path()) {
+        Ok(Some(state)) if is_believed || matches!(state.phase, Phase::Running | Phase::Paused) => {
+            return Ok((record, state));
+        }
+        Ok(Some(_)) => {
+            let path = dir.state_path();
+            std::fs::remove_file(&path).map_err(EngineError::disk("remove", &path))?;
+            chain(&missing(path))
+        }
         Ok(None) if !alive => return Ok((record, StateRecord::default())),
         Ok(None) => chain(&missing(dir.state_path())),
         Err(err) => chain(&err),

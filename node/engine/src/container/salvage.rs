@@ -10,9 +10,9 @@ struct RecordFile {
     record: Value,
 }
 
-/// `blank`, with every field of the file that still has a known shape.
+/// `blank`, with every field of the file that still has a known shape. A file that does not match its checksum has none.
 pub(super) fn known_fields<T: Serialize + DeserializeOwned>(path: &Path, blank: T) -> T {
-    let bytes = std::fs::read(path).unwrap_or_default();
+    let bytes = shoal_atomic_file::state::read(path).unwrap_or_default();
     let found: RecordFile = serde_json::from_slice(&bytes).unwrap_or_default();
     // Through bytes, which reuses the code that reads and writes records.
     let parse = |value: &Value| serde_json::from_slice::<T>(value.to_string().as_bytes());

@@ -72,7 +72,8 @@ impl Queue {
             tls.connector().map_err(|err| invalid("for TLS", &err.to_string()))?;
         }
         disk::create_dir_all(&self.dir, 0o700)?;
-        disk::write_record(&self.dir.join(ORDER_FILE), &(config, subject), Durability::Synced)
+        let order = self.dir.join(ORDER_FILE);
+        disk::write_record_and_spare(&order, &(config, subject), Durability::Synced)
     }
 
     /// Runs until the container is removed and all is sent, or the engine stops. The sender of `ended` goes in both cases.
@@ -166,7 +167,7 @@ impl Queue {
     /// `None` before the first start.
     fn order(&self) -> Result<Option<(Collector, Subject)>> {
         let Some((config, subject)) =
-            disk::read_record::<(LogConfig, Subject)>(&self.dir.join(ORDER_FILE))?
+            disk::read_record_or_spare::<(LogConfig, Subject)>(&self.dir.join(ORDER_FILE))?
         else {
             return Ok(None);
         };

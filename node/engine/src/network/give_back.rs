@@ -2,7 +2,7 @@
 
 use super::attacher::Attacher;
 use crate::disk::{self, Durability, blocking};
-use crate::error::Result;
+use crate::error::{EngineError, Result, chain};
 use serde::{Deserialize, Serialize};
 use shoal_backoff::Backoff;
 use shoal_model::ContainerId;
@@ -46,7 +46,14 @@ impl Returns {
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         disk::create_dir_all(dir, 0o700)?;
         let path = dir.join("give-back.json");
-        let record = disk::read_record::<Record>(&path)?.unwrap_or_default();
+        let record = match disk::read_record::<Record>(&path) {
+            // The file is not synced, so a power cut may leave it empty. That must not keep the daemon from starting.
+            Err(err @ EngineError::Record { .. }) if !disk::is_of_other_version(&path) => {
+                tracing::warn!(err = chain(&err), "the list of addresses to release is lost");
+                Record::default()
+            }
+            read => read?.unwrap_or_default(),
+        };
         Ok(Self {
             path,
             pending: Mutex::new(Pending { containers: record.0, in_flight: None }),
@@ -154,7 +161,7 @@ impl Returns {
         let changed = done && pending.containers.remove(&container);
         if changed && let Err(err) = self.write(&pending).await {
             tracing::warn!(
-                err = crate::error::chain(&err),
+                err = chain(&err),
                 "the record of addresses to release is out of date"
             );
         }

@@ -111,7 +111,7 @@ impl Networks {
             self.ensure_link(&network).await?;
             drop(turn);
             blocking("network record", move || {
-                disk::write_record(&path, &*record, Durability::Synced)
+                disk::write_record_and_spare(&path, &*record, Durability::Synced)
             })
             .await
         };
@@ -129,6 +129,7 @@ impl Networks {
         let path = self.record_path(&network);
         let dir = self.dir.clone();
         let removed = blocking("network record", move || {
+            disk::remove_spare(&path)?;
             std::fs::remove_file(&path).map_err(EngineError::disk("remove", &path))?;
             disk::sync_dir(&dir)
         });

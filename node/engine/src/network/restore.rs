@@ -27,8 +27,8 @@ impl Networks {
         let turn = Turn::take().await;
         let presence =
             Presence::claim(&self.tag).map_err(EngineError::disk("lock", "/proc/self/ns/net"))?;
-        self.load()?;
         let endpoints = || running.iter().flat_map(|(_, lease)| lease.local());
+        self.load(&endpoints().map(|end| end.network_id.as_str()).collect())?;
         self.predefine(&turn, endpoints().find(|end| end.network == DEFAULT_NETWORK)).await?;
         let mut rules = BTreeMap::new();
         let mut needs = BTreeMap::new();
@@ -111,12 +111,21 @@ impl Networks {
         Ok(())
     }
 
-    fn load(&self) -> Result<()> {
-        for path in files(&self.dir)?
-            .iter()
-            .filter(|path| path.to_string_lossy().ends_with(".network.json"))
-        {
-            match disk::read_record::<Network>(path) {
+    /// `used` has the ids of the networks that containers run on.
+    fn load(&self, used: &BTreeSet<&str>) -> Result<()> {
+        let id_of = |path: &PathBuf| {
+            let (id, rest) = path.file_name()?.to_str()?.split_once('.')?;
+            ["network.json", "network.json.spare"].contains(&rest).then(|| id.to_owned())
+        };
+        for id in files(&self.dir)?.iter().filter_map(id_of).collect::<BTreeSet<_>>() {
+            let path = self.dir.join(format!("{id}.network.json"));
+            // 0.1.0 leaves the spare behind when it removes a network.
+            if !path.exists() && !used.contains(id.as_str()) {
+                tracing::warn!(network_id = id, "a network's record is gone; forgetting it");
+                disk::remove_spare(&path)?;
+                continue;
+            }
+            match disk::read_record_or_spare::<Network>(&path) {
                 Ok(Some(network)) => self.catalogue().insert(Arc::new(network)),
                 Ok(None) => {}
                 Err(err) => tracing::error!(

@@ -105,7 +105,7 @@ impl VolumeDir {
             if is_leftover(&entry) {
                 continue;
             }
-            match disk::read_record::<VolumeRecord>(&entry.path().join(RECORD_FILE)) {
+            match disk::read_record_or_spare::<VolumeRecord>(&entry.path().join(RECORD_FILE)) {
                 Ok(Some(record)) => {
                     // A volume that was set aside has only been renamed.
                     let name = entry.file_name().to_string_lossy().into_owned();
@@ -154,7 +154,7 @@ impl VolumeDir {
                 crate::host::quota::limit(&[&half], bytes)?;
             }
             make_data(&half)?;
-            disk::write_record(&half.join(RECORD_FILE), record, Durability::Synced)?;
+            disk::write_record_and_spare(&half.join(RECORD_FILE), record, Durability::Synced)?;
             let path = self.0.join(place);
             fs::rename(&half, &path).map_err(EngineError::disk("create", &path))?;
             disk::sync_dir(&self.0)

@@ -209,7 +209,7 @@ impl VolumeDir {
         if new.exists() {
             self.set_aside(records, name, Stamp::read(&new)?.map_or(0, |present| present.epoch))?;
         }
-        disk::write_record(&old.join(RECORD_FILE), &record, disk::Durability::Synced)?;
+        disk::write_record_and_spare(&old.join(RECORD_FILE), &record, disk::Durability::Synced)?;
         self.stamp(from, stamp)?;
         fs::rename(&old, &new).map_err(EngineError::disk("rename", old))?;
         records.remove(from);
@@ -282,7 +282,7 @@ impl VolumeDir {
 
     /// The record of a sealed staged volume, and its stamp.
     pub(crate) fn sealed(&self, operation: OperationId) -> Result<(VolumeRecord, Stamp)> {
-        let record = disk::read_record(&self.path(&place(operation)).join(RECORD_FILE))?;
+        let record = disk::read_record_or_spare(&self.path(&place(operation)).join(RECORD_FILE))?;
         match (record, self.find_staged(operation)?) {
             (Some(record), StagedVolume { stamp: Some(stamp), is_sealed: true, .. }) => {
                 Ok((record, stamp))

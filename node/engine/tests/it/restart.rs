@@ -254,6 +254,8 @@ fn quarantine() {
         engine.shutdown().await;
         drop(engine);
         let dir = site.path().join("data/containers").join(&id);
+        // A new file has no checksum, so it is not restored from its spare.
+        std::fs::remove_file(dir.join("container.json")).unwrap();
         std::fs::write(dir.join("container.json"), "{\"version\":1,\"rec").unwrap();
         for _ in 0..4 {
             let engine = reopen(&site).await;
