@@ -6,7 +6,7 @@
 use crate::error::{Result, blocking, failed};
 use crate::workspace::private_dir;
 use serde::{Deserialize, Serialize};
-use shoal_atomic_file::{Durability, Staged};
+use shoal_atomic_file::{Durability, state};
 use shoal_image::{Digest, ImageStore};
 use shoal_model::Timestamp;
 use shoal_tree::remove_tree;
@@ -102,7 +102,7 @@ pub(crate) fn now() -> Timestamp {
 impl Cache {
     /// Blocks.
     pub(crate) fn open(dir: PathBuf, store: ImageStore) -> Self {
-        let list = std::fs::read(dir.join(LIST_FILE)).unwrap_or_default();
+        let list = state::read(&dir.join(LIST_FILE)).unwrap_or_default();
         let mut records: BTreeMap<Digest, Record> =
             serde_json::from_slice(&list).unwrap_or_default();
         for entry in std::fs::read_dir(dir.join("mounts")).into_iter().flatten().flatten() {
@@ -227,7 +227,7 @@ impl Cache {
         let list = serde_json::to_vec(records);
         blocking("write the list of the build cache", move || {
             private_dir(&dir)?;
-            Staged::write(&dir.join(LIST_FILE), &list?, 0o600, Durability::Cached)?.commit()
+            state::write(&dir.join(LIST_FILE), &list?, 0o600, Durability::Cached)
         })
         .await
     }

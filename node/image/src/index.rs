@@ -7,7 +7,7 @@ use crate::compress::Codec;
 use crate::content::{Content, ContentError, TmpPath};
 use crate::image::Layer;
 use serde::{Deserialize, Serialize};
-use shoal_atomic_file::{Durability, Staged};
+use shoal_atomic_file::{Durability, state};
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
 use shoal_model::reference::Reference;
@@ -193,11 +193,17 @@ impl Index {
     }
 
     fn read_file(path: PathBuf) -> Result<Self, IndexError> {
-        let bytes = match fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(err) => return Err(ContentError::io("read", path, err).into()),
-        };
+        match state::parse(&path, |bytes| Self::decode(path.clone(), bytes)) {
+            Ok(decoded) => decoded,
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(err) if state::is_damage(&err) => {
+                Err(IndexError::Damaged { path, reason: err.to_string() })
+            }
+            Err(err) => Err(ContentError::io("read", path, err).into()),
+        }
+    }
+
+    fn decode(path: PathBuf, bytes: &[u8]) -> Result<Self, IndexError> {
         let damaged = |reason: String| IndexError::Damaged { path: path.clone(), reason };
         let end = bytes.iter().position(|b| *b == b'\n');
         let end = end.ok_or_else(|| damaged("its first line is cut off".to_owned()))?;
@@ -224,7 +230,7 @@ impl Index {
         bytes.push(b'\n');
         bytes.extend(body);
         let failed = |err| ContentError::io("write", &path, err);
-        let stage = || Staged::write(&path, &bytes, 0o644, Durability::Synced);
+        let stage = || state::stage(&path, &bytes, 0o644, Durability::Synced);
         let shrinks = || fs::metadata(&path).is_ok_and(|old| old.len() > bytes.len() as u64);
         let staged = match stage() {
             // The user must be able to remove images when the disk is full. Deleting the previous list makes room, and it

@@ -30,6 +30,14 @@ pub(crate) fn damaged_lists(root: &Path) -> Result<Vec<PathBuf>, ContentError> {
     Ok(found)
 }
 
+/// Whether there are images but no list. Taking that for an empty list would delete the layers of running containers.
+pub(crate) fn is_list_lost(content: &Content) -> Result<bool, ContentError> {
+    if content.root().join(INDEX_FILE).exists() {
+        return Ok(false);
+    }
+    Ok(documents(content)?.into_iter().any(|manifest| image(content, manifest).is_some()))
+}
+
 /// Puts the damaged list aside and makes a new one, which is on the disk when this returns.
 pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentError> {
     let path = content.root().join(INDEX_FILE);
@@ -67,7 +75,9 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
 fn put_aside(content: &Content, path: &Path) -> Result<PathBuf, ContentError> {
     let now = shoal_model::Timestamp::from(std::time::SystemTime::now()).0;
     let aside = content.root().join(format!("{DAMAGED_PREFIX}{now}"));
-    fs::rename(path, &aside).map_err(|err| ContentError::io("set aside", path, err))?;
+    // An empty file stands for a missing list, so that `info` warns of that too.
+    let moved = if path.exists() { fs::rename(path, &aside) } else { fs::write(&aside, []) };
+    moved.map_err(|err| ContentError::io("set aside", path, err))?;
     sync_dir(content.root())?;
     Ok(aside)
 }

@@ -6,6 +6,7 @@ use crate::content::{Content, ContentError, sync_dir};
 use crate::image::Layer;
 use crate::layer::{SnapshotInfo, StagedLayer};
 use serde::{Deserialize, Serialize};
+use shoal_atomic_file::{Durability, state};
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
 use shoal_tree::whiteouts::plain_directory;
@@ -56,15 +57,16 @@ impl Content {
     /// The metadata of a snapshot; `None` if it does not exist.
     pub(crate) fn snapshot(&self, chain: &Digest) -> Result<Option<SnapshotInfo>, ContentError> {
         let path = self.snapshot_dir(chain).join("layer.json");
-        let text = match fs::read(&path) {
-            Ok(text) => text,
+        let read = match state::parse(&path, |text| serde_json::from_slice::<InfoFile>(text)) {
+            Ok(parsed) => parsed.ok(),
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(err) if state::is_damage(&err) => None,
             Err(err) => return Err(ContentError::io("read", path, err)),
         };
-        match serde_json::from_slice::<InfoFile>(&text) {
-            Ok(file) if file.version == INFO_VERSION => Ok(Some(file.info)),
+        match read {
+            Some(file) if file.version == INFO_VERSION => Ok(Some(file.info)),
             // The snapshot will be unpacked again from its blob.
-            Ok(_) | Err(_) => {
+            Some(_) | None => {
                 tracing::warn!(path = %path.display(), "damaged snapshot record; unpacking the layer again");
                 Ok(None)
             }
@@ -94,7 +96,8 @@ impl Content {
         let file = InfoFile { version: INFO_VERSION, info: staged.info.clone() };
         let text = serde_json::to_vec(&file)
             .map_err(|err| ContentError::io("encode", &record, err.into()))?;
-        fs::write(&record, text).map_err(|err| ContentError::io("write", &record, err))?;
+        state::write(&record, &text, 0o644, Durability::Cached)
+            .map_err(|err| ContentError::io("write", &record, err))?;
         self.sync()?;
         if let Some(blob) = staged.blob {
             let dir = self.blobs_dir(blob.digest.algorithm());
@@ -105,6 +108,12 @@ impl Content {
         if target.exists() {
             if self.snapshot(chain)?.is_some() {
                 return Ok(());
+            }
+            // Containers may run on the tree, so only its record is replaced.
+            if target.join("fs").is_dir() {
+                let lost = target.join("layer.json");
+                fs::rename(&record, &lost).map_err(|err| ContentError::io("rename", lost, err))?;
+                return sync_dir(&target);
             }
             let rubbish = crate::content::TmpPath(self.tmp_path());
             fs::rename(&target, &rubbish.0)

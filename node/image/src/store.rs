@@ -169,6 +169,9 @@ impl ImageStore {
         let content = Content::open(&options.root)?;
         let (index, rebuilt) = match Index::read(&content) {
             Err(IndexError::Damaged { reason, .. }) => (rebuild::rebuild(&content, &reason)?, true),
+            Ok(_) if rebuild::is_list_lost(&content)? => {
+                (rebuild::rebuild(&content, "it is missing")?, true)
+            }
             read => (read?, false),
         };
         let inner = Inner {

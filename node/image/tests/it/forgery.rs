@@ -99,7 +99,7 @@ async fn other_platforms_are_verified_before_they_become_images() {
     assert!(store.variant(&loaded[0].image, &forged).await.is_none());
 
     drop(store);
-    std::fs::write(dir.path().join("images/index.json"), "damaged").unwrap();
+    std::fs::remove_file(dir.path().join("images/index.json")).unwrap();
     let store = ImageStore::open(options(dir.path())).unwrap();
     let found: Vec<_> = store.list().iter().map(|image| image.platform()).collect();
     assert!(found.contains(&honest) && !found.contains(&forged), "{found:?}");

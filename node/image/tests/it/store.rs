@@ -95,8 +95,13 @@ async fn a_damaged_list_is_put_aside_and_made_anew() {
     let good = std::fs::read(&path).unwrap();
     let mut flipped = good.clone();
     *flipped.last_mut().unwrap() ^= 1;
+    // A new file has no copy from which it could be repaired.
+    let rewrite = |bytes: &[u8]| {
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(&path, bytes).unwrap();
+    };
     for bad in [&good[..good.len() / 2], &good[..10], &[], flipped.as_slice()] {
-        std::fs::write(&path, bad).unwrap();
+        rewrite(bad);
         let before = dir.path().join("images/index.json.before");
         if before.exists() {
             std::fs::remove_file(&before).unwrap();
@@ -115,18 +120,36 @@ async fn a_damaged_list_is_put_aside_and_made_anew() {
     store.tag(&id, &"web:1".parse().unwrap()).await.unwrap();
     store.tag(&id, &"web:2".parse().unwrap()).await.unwrap();
     drop(store);
-    std::fs::write(&path, &good[..10]).unwrap();
+    rewrite(&good[..10]);
     let store = ImageStore::open(options(dir.path())).unwrap();
     assert_eq!(store.resolve("web:1").unwrap().id, id);
     assert!(store.resolve("web:2").is_err());
     drop(store);
     let newer =
         String::from_utf8(good.clone()).unwrap().replacen("\"version\":1", "\"version\":2", 1);
-    std::fs::write(&path, newer).unwrap();
+    rewrite(newer.as_bytes());
     let text = chain(&ImageStore::open(options(dir.path())).unwrap_err());
     assert!(text.contains("format version 2"), "{text}");
-    std::fs::write(&path, good).unwrap();
+    rewrite(&good);
     ImageStore::open(options(dir.path())).unwrap().resolve("web:1").unwrap();
+}
+
+#[tokio::test]
+async fn a_lost_record_costs_no_tree_that_containers_may_run_on() {
+    use std::os::unix::fs::MetadataExt as _;
+    let fixture = Fixture::new();
+    let image = load(&fixture.store, "web:1", &[layer(b"x")]).await;
+    let snapshot = fixture.root().join("snapshots").join(image.layers[0].chain_id.hex());
+    let used = std::fs::File::open(snapshot.join("fs/f")).unwrap();
+    let Fixture { dir, store } = fixture;
+    drop(store);
+    for lost in [snapshot.join("layer.json"), dir.path().join("images/index.json")] {
+        std::fs::remove_file(&lost).unwrap();
+        let store = ImageStore::open(options(dir.path())).unwrap();
+        store.prepare_rootfs(&store.list()[0]).await.unwrap();
+        assert!(lost.exists());
+        assert_eq!(used.metadata().unwrap().nlink(), 1, "{}", lost.display());
+    }
 }
 
 #[tokio::test]
