@@ -5,8 +5,9 @@
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_model::codec::{self, CodecError};
+use shoal_model::error::chain;
 use shoal_model::secret::{SecretKind, TaskFiles};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Task, TaskState, TaskStatus};
@@ -94,22 +95,23 @@ impl AgentRecord {
     /// # Errors
     /// See [`DiskError`]. An unreadable record may be readable later, so it is not discarded.
     pub async fn load(disk: &dyn AgentDisk) -> Result<Self, DiskError> {
-        let Some(bytes) = disk.load().await? else {
-            return Ok(Self::default());
+        let err = match disk.load().await {
+            Ok(None) => return Ok(Self::default()),
+            Ok(Some(bytes)) => match codec::decode(&bytes) {
+                Ok(record) => return Ok(record),
+                Err(err) => chain(&err),
+            },
+            Err(DiskError::Read { err, .. }) if state::is_damage(&err) => chain(&err),
+            Err(err) => return Err(err),
         };
-        match codec::decode(&bytes) {
-            Ok(record) => Ok(record),
-            Err(err) => {
-                let aside = disk.set_aside().await?;
-                tracing::error!(
-                    err = &err as &dyn std::error::Error,
-                    ?aside,
-                    "this node's assignment record is unusable and was set aside; requesting all \
-                     assignments from the managers"
-                );
-                Ok(Self::default())
-            }
-        }
+        let aside = disk.set_aside().await?;
+        tracing::error!(
+            err,
+            ?aside,
+            "this node's assignment record is unusable and was set aside; requesting all \
+             assignments from the managers"
+        );
+        Ok(Self::default())
     }
 
     /// Saves the record.
@@ -135,6 +137,11 @@ impl FileDisk {
         Self::durable(folder, "assignments")
     }
 
+    /// Whether anything was ever saved.
+    pub fn exists(&self) -> bool {
+        self.path.is_file()
+    }
+
     /// Keeps bytes in the file `name`, where they survive a loss of power.
     pub(crate) fn durable(folder: &Path, name: &str) -> Self {
         Self { path: folder.join(name), durable: true }
@@ -149,7 +156,9 @@ impl FileDisk {
 #[async_trait]
 impl AgentDisk for FileDisk {
     async fn load(&self) -> Result<Option<Vec<u8>>, DiskError> {
-        match tokio::fs::read(&self.path).await {
+        let path = self.path.clone();
+        let read = shoal_spawn::spawn_blocking(move || state::read(&path)).await;
+        match read.unwrap_or_else(|lost| Err(io::Error::other(lost))) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(err) => Err(DiskError::Read { path: self.path.clone(), err }),
@@ -190,7 +199,7 @@ fn replace(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;
     let durability = if durable { Durability::Synced } else { Durability::Cached };
-    shoal_atomic_file::replace(path, bytes, 0o600, durability)
+    state::write(path, bytes, 0o600, durability)
 }
 
 #[cfg(test)]

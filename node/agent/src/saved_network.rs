@@ -61,9 +61,8 @@ impl SavedNetwork {
         let (mut state, checksum) = read::<NetState>(&*self.whole).await.ok()??;
         // Without its changes the state may be weeks old, and admit nodes that were removed since. Changes of another
         // state are older than this one.
-        if let Some(((base, update), _)) = read::<(u64, NetUpdate)>(&*self.changes).await.ok()?
-            && base == checksum
-        {
+        let ((base, update), _) = read::<(u64, NetUpdate)>(&*self.changes).await.ok()??;
+        if base == checksum {
             state.take(update, true);
         }
         Some(state)
@@ -170,5 +169,7 @@ mod tests {
         assert_eq!(restarted.load().await, None);
         restarted.save(&state).await.unwrap();
         assert_eq!(restarted.load().await, Some(state));
+        std::fs::remove_file(folder.path().join("network-changes")).unwrap();
+        assert_eq!(restarted.load().await, None);
     }
 }

@@ -4,7 +4,7 @@ use boringtun::x25519::{PublicKey, StaticSecret};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::{Deserialize, Serialize};
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_model::cluster::Redacted;
 use shoal_model::codec::{self, CodecError};
 use std::fs;
@@ -69,7 +69,7 @@ pub fn forget_keys(dir: &Path) -> Result<(), KeyError> {
 
 /// The UDP port that the mesh used last, if its key file in `dir` records it.
 pub fn last_port(dir: &Path) -> Option<u16> {
-    let KeyFile::V1(record) = codec::decode(&fs::read(dir.join(FILE)).ok()?).ok()?;
+    let KeyFile::V1(record) = codec::decode(&state::read(&dir.join(FILE)).ok()?).ok()?;
     (record.port != 0).then_some(record.port)
 }
 
@@ -81,15 +81,13 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the file, or makes it with a new key.
+    /// Reads the file. One that is missing or does not match its checksum gets a new key, which the peers then learn.
     pub(super) fn load(dir: &Path) -> Result<Self, KeyError> {
         let path = dir.join(FILE);
-        match fs::read(&path) {
-            Ok(bytes) => match codec::decode(&bytes) {
-                Ok(KeyFile::V1(record)) => Ok(Self { path, record }),
-                Err(err) => Err(KeyError::Content { path, err }),
-            },
-            Err(err) if err.kind() == io::ErrorKind::NotFound => {
+        match state::parse(&path, codec::decode::<KeyFile>) {
+            Ok(Ok(KeyFile::V1(record))) => Ok(Self { path, record }),
+            Ok(Err(err)) => Err(KeyError::Content { path, err }),
+            Err(err) if err.kind() == io::ErrorKind::NotFound || state::is_damage(&err) => {
                 let record = KeyRecord { current: generate()?, next: None, port: 0 };
                 let keys = Self { path, record };
                 keys.save(&keys.record)?;
@@ -153,7 +151,7 @@ impl Keys {
             if let Some(dir) = self.path.parent() {
                 fs::create_dir_all(dir)?;
             }
-            shoal_atomic_file::replace(&self.path, &bytes, 0o600, Durability::Synced)
+            state::write(&self.path, &bytes, 0o600, Durability::Synced)
         };
         write().map_err(failed)
     }

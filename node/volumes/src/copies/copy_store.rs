@@ -6,7 +6,7 @@
 use super::moment::Moment;
 use crate::error::{Result, VolumeError};
 use serde::{Deserialize, Serialize};
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_engine::btrfs::{self, Store};
 use shoal_model::codec::Added;
 use shoal_model::{VolumeId, codec};
@@ -68,9 +68,12 @@ impl CopyStore {
 
     pub(super) fn record(&self) -> Result<Option<Record>> {
         let path = self.dir.join(RECORD);
-        let read = match fs::read(&path) {
-            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.and_then(|bytes| codec::decode(&bytes).map_err(io::Error::other)),
+        let read = match state::parse(&path, codec::decode::<Record>) {
+            // A copy whose age and epoch are unknown does not count, and the holder sends a new one.
+            Err(err) if err.kind() == io::ErrorKind::NotFound || state::is_damage(&err) => {
+                return Ok(None);
+            }
+            read => read.and_then(|decoded| decoded.map_err(io::Error::other)),
         };
         read.map(Some).map_err(VolumeError::disk("read", path))
     }
@@ -144,7 +147,7 @@ impl CopyStore {
         let path = self.dir.join(RECORD);
         let written = codec::encode(record)
             .map_err(io::Error::other)
-            .and_then(|bytes| shoal_atomic_file::replace(&path, &bytes, 0o600, Durability::Synced));
+            .and_then(|bytes| state::write(&path, &bytes, 0o600, Durability::Synced));
         written.map_err(VolumeError::disk("write", path))
     }
 

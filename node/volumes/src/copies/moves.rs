@@ -12,7 +12,7 @@ use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::error::{Result, VolumeError};
 use parking_lot::Mutex;
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_engine::StagedVolume;
 use shoal_engine::btrfs::{self, Store};
 use shoal_model::OperationId;
@@ -159,7 +159,7 @@ pub(crate) async fn receive(
         stream.send(&Err::<Offer, _>(ReportedError::new(why))).await?;
         return Ok(false);
     }
-    let whole = fs::read_to_string(staged.home.join(RECEIVED)).ok();
+    let whole = state::read(&staged.home.join(RECEIVED)).ok().and_then(|name| String::from_utf8(name).ok());
     stream.send(&Ok::<_, ReportedError>(Offer(Vec::from_iter(whole.clone())))).await?;
     let Plan { snapshot, parent, age: _ } = next(stream).await?;
     let name = wire::name(snapshot);
@@ -182,7 +182,7 @@ pub(crate) async fn receive(
     blocking(move || {
         store.confirm(&name)?;
         let record = staged.home.join(RECEIVED);
-        shoal_atomic_file::replace(&record, name.as_bytes(), 0o600, Durability::Synced)
+        state::write(&record, name.as_bytes(), 0o600, Durability::Synced)
             .map_err(VolumeError::disk("write", record))?;
         match pass {
             Pass::Early => store.keep_only(&[name])?,
