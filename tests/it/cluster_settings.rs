@@ -120,7 +120,7 @@ fn root_raft_settings_and_the_data_path_outlive_a_damaged_record() {
         raft() { docker info -f '{{with .Swarm.Cluster.Spec.Raft}}{{.ElectionTick}} {{.HeartbeatTick}} {{.KeepOldSnapshots}}{{end}}'; }
         is '20 2 2' raft
         grep 'heartbeat.*200ms' daemon.log
-        down; for record in /var/lib/*/node.json; do echo damage >$record; done
+        down; for record in /var/lib/*/node.json; do rm $record; echo damage >$record; done
         up --wireguard userspace
         soon eval 'ss -uln | grep :4242'; soon is '20 2 2' raft
         is 2 grep -c 'heartbeat.*200ms' daemon.log

@@ -233,8 +233,8 @@ impl Sender {
         let cursor = cursor_path(&self.log, self.receiver.id);
         let path = cursor.clone();
         // Without its file the receiver gets all that the journals have.
-        let text =
-            shoal_spawn::blocking(move || fs::read_to_string(path)).await.unwrap_or_default();
+        let bytes = shoal_spawn::blocking(move || shoal_atomic_file::state::read(&path)).await;
+        let text = String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default();
         let mut delivery = Delivery { sent: Timestamp(text.parse().unwrap_or(0)), trouble: None };
         let mut newest = self.log.newest();
         let mut backoff = Backoff::new(PERIOD, RETRY_PAUSE_MAX);
@@ -314,7 +314,7 @@ fn cursor_path(log: &AuditLog, id: ReceiverId) -> PathBuf {
 async fn save_cursor(path: PathBuf, sent: Timestamp) {
     let text = sent.0.to_string();
     let write =
-        move || shoal_atomic_file::replace(&path, text.as_bytes(), 0o600, Durability::Cached);
+        move || shoal_atomic_file::state::write(&path, text.as_bytes(), 0o600, Durability::Cached);
     if let Err(err) = shoal_spawn::blocking(write).await {
         tracing::debug!(%err, "failed to note how far audit records were sent");
     }

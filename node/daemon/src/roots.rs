@@ -1,6 +1,6 @@
 //! The daemon's directories. Docker's own are never written to, except for one subdirectory.
 
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_model::level::{BASELINE, FEATURE_LEVEL};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -53,15 +53,21 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
 pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
     let path = data_root.join("format");
     let failed = |action, err| FormatError::Mark { action, path: path.clone(), err };
-    let level = match std::fs::read_to_string(&path) {
-        Ok(text) => {
-            text.trim().parse::<u32>().map_err(|err| failed("read", std::io::Error::other(err)))?
-        }
-        Err(err) if err.kind() != ErrorKind::NotFound => {
+    let id = data_root.join("engine-id");
+    let number = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().parse::<u32>();
+    let level = match state::parse(&path, number) {
+        Ok(level) => level.map_err(|err| failed("read", std::io::Error::other(err)))?,
+        Err(err) if err.kind() != ErrorKind::NotFound && !state::is_damage(&err) => {
             return Err(failed("read", err));
         }
+        // Only a daemon that had accepted the mark can have given the id a checksum.
+        Err(_) if state::has_checksum(&id) => {
+            state::note_damage(&path);
+            tracing::warn!(path = %path.display(), "the mark of the data's format was lost");
+            return mark(data_root, &path).map_err(|err| failed("write", err));
+        }
         // Every daemon has made this file, also those that wrote no mark.
-        Err(_) if data_root.join("engine-id").exists() => 0,
+        Err(_) if id.exists() => 0,
         Err(_) => return mark(data_root, &path).map_err(|err| failed("write", err)),
     };
     let writer = match level {
@@ -74,21 +80,23 @@ pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
 
 fn mark(data_root: &Path, path: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o711).create(data_root)?;
-    shoal_atomic_file::replace(path, format!("{BASELINE}\n").as_bytes(), 0o644, Durability::Synced)
+    state::write(path, format!("{BASELINE}\n").as_bytes(), 0o644, Durability::Synced)
 }
 
 /// The id in `/info`: a random UUID, made at the first start.
 pub(crate) fn engine_id(data_root: &Path) -> String {
     let path = data_root.join("engine-id");
-    let known = std::fs::read_to_string(&path).unwrap_or_default();
-    if !known.trim().is_empty() {
-        return known.trim().to_owned();
+    let text = |bytes: &[u8]| str::from_utf8(bytes).map(|text| text.trim().to_owned());
+    if let Ok(Ok(known)) = state::parse(&path, text)
+        && !known.is_empty()
+    {
+        return known;
     }
     let hex = format!("{:032x}", rand::random::<u128>());
     let id =
         format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..]);
     // The daemon must start on a full disk.
-    if let Err(err) = shoal_atomic_file::replace(&path, id.as_bytes(), 0o600, Durability::Synced) {
+    if let Err(err) = state::write(&path, id.as_bytes(), 0o600, Durability::Synced) {
         tracing::warn!(%err, path = %path.display(), "failed to keep the engine's id");
     }
     id
@@ -107,9 +115,16 @@ mod tests {
         engine_id(&root);
         check_format(&root).unwrap();
 
-        std::fs::write(&mark, (FEATURE_LEVEL + 1).to_string()).unwrap();
+        std::fs::remove_file(&mark).unwrap();
+        check_format(&root).unwrap();
+
+        let write = |path: &Path, text: &str| {
+            shoal_atomic_file::replace(path, text.as_bytes(), 0o600, Durability::Cached).unwrap();
+        };
+        write(&mark, &(FEATURE_LEVEL + 1).to_string());
         assert!(check_format(&root).unwrap_err().to_string().contains("a newer version"));
         std::fs::remove_file(&mark).unwrap();
+        write(&root.join("engine-id"), "older");
         assert!(
             check_format(&root).unwrap_err().to_string().contains("an older, unreleased version")
         );

@@ -1,21 +1,17 @@
 //! A membership's files, and the order that makes a crash safe.
 //!
 //! The record (`node.json`) commits a membership. The certificate is written before the record and the Raft log, and is
-//! removed after them. A certificate without a record therefore marks leftovers, which the next start discards.
+//! removed after them. A certificate without a record therefore marks leftovers, which the next start discards, unless
+//! other files show that the record was lost. A record without a certificate is always a loss.
 
 use super::error::LifecycleError;
 use super::keys::Keys;
-use super::record::NodeRecord;
+use super::record::{NodeRecord, agent_folder};
 use shoal_manager::manager::{RecordError, forget};
 use shoal_manager::raft::Disk;
 use shoal_transport::files::IdentityFiles;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// Where the agent keeps its files, below the data root.
-pub(crate) fn agent_folder(root: &Path) -> PathBuf {
-    root.join("agent")
-}
 
 pub(super) struct NodeFiles {
     pub(super) identity: IdentityFiles,
@@ -42,6 +38,11 @@ impl NodeFiles {
     /// The port that the node's WireGuard had last.
     pub(super) fn last_mesh_port(&self) -> Option<u16> {
         shoal_overlay_net::mesh::last_port(&self.root.join("certs"))
+    }
+
+    /// Whether a membership was committed, whatever has become of its other files.
+    pub(super) fn has_record(&self) -> bool {
+        matches!(NodeRecord::load(&self.root), Ok(Some(_)))
     }
 
     /// Whether a node that is in no cluster still has a record or assignments of one.

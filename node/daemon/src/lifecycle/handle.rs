@@ -55,7 +55,7 @@ impl Lifecycle {
         let files = NodeFiles::new(&options.data_root, machine.raft_disk());
         let state = SharedState::default();
         // `resume` reports an unreadable certificate: containers and the API need none.
-        if !matches!(files.identity.load(), Ok(None)) {
+        if !matches!(files.identity.load(), Ok(None)) || files.has_record() {
             state.set(State::Pending);
         }
         let node = Arc::new(Context {

@@ -4,7 +4,7 @@
 //! and comes back only after `raft.key` has. A crash at any point therefore leaves one complete copy.
 
 use parking_lot::{Mutex, MutexGuard};
-use shoal_atomic_file::Durability;
+use shoal_atomic_file::{Durability, state};
 use shoal_manager::raft::{Disk, Envelope, KeyError, OpenError, RaftKey};
 use shoal_model::cluster::UnlockKey;
 use shoal_transport::NodeKey;
@@ -82,7 +82,7 @@ impl Keys {
     /// Reads the sealed keys into memory.
     pub(super) fn unlock(&self, key: &UnlockKey) -> Result<(), SealError> {
         let path = self.sealed_path();
-        let plain = SEALED.open(key, &fs::read(&path).map_err(failed("read", &path))?)?;
+        let plain = state::parse(&path, |sealed| SEALED.open(key, sealed)).map_err(failed("read", &path))??;
         let (raft, node) = plain.split_first_chunk().ok_or(OpenError::Damaged)?;
         let node = NodeKey::from_pkcs8_der(node).map_err(|_| OpenError::Damaged)?;
         let mut held = self.held();
@@ -103,7 +103,7 @@ impl Keys {
             let raft = self.raft_of(&held)?;
             let node = self.identity.load_or_make_key()?;
             let sealed = SEALED.seal(key, &[raft.as_bytes(), node.pkcs8_der()].concat())?;
-            shoal_atomic_file::replace(&path, &sealed, 0o600, Durability::Synced)
+            state::write(&path, &sealed, 0o600, Durability::Synced)
                 .map_err(failed("write", &path))?;
             self.hold(&mut held, raft, node)?;
         } else {

@@ -1,12 +1,18 @@
 //! The membership data that the daemon stores besides its certificate: addresses, and managers to try first.
 
 use serde::{Deserialize, Serialize};
-use shoal_atomic_file::Durability;
+use shoal_agent::FileDisk;
+use shoal_atomic_file::{Durability, state};
 use shoal_model::session::ManagerPeer;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+
+/// Where the agent keeps its files, below the data root.
+pub(crate) fn agent_folder(root: &Path) -> PathBuf {
+    root.join("agent")
+}
 
 /// Why the record can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +20,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct RecordError {
     action: &'static str,
     path: PathBuf,
-    /// The file exists but is not a valid record, so it will never be readable.
+    /// The file is not a valid record, or was lost, so it will never be readable.
     damaged: bool,
     #[source]
     err: io::Error,
@@ -78,12 +84,17 @@ impl NodeRecord {
         let path = Self::path(data_root);
         let error = |damaged, err| RecordError { action: "read", path: path.clone(), damaged, err };
         let failed = |err| error(false, err);
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(err) => return Err(failed(err)),
+        if !path.try_exists().map_err(failed)? && !Self::was_lost(data_root) {
+            drop(fs::remove_file(state::spare_path(&path)));
+            return Ok(None);
+        }
+        let record = match state::parse_with_spare(&path, |text| serde_json::from_slice::<Self>(text)) {
+            Ok(parsed) => parsed.map_err(|err| error(true, err.into()))?,
+            Err(err) => {
+                let is_damage = err.kind() == io::ErrorKind::NotFound || state::is_damage(&err);
+                return Err(error(is_damage, err));
+            }
         };
-        let record: Self = serde_json::from_slice(&text).map_err(|err| error(true, err.into()))?;
         if record.version != Self::VERSION {
             let text = format!("version {} is not supported by this binary", record.version);
             return Err(failed(io::Error::other(text)));
@@ -91,12 +102,20 @@ impl NodeRecord {
         Ok(Some(record))
     }
 
+    /// Whether a missing record should be there. The agent's record and the spare are both written after it and removed
+    /// before it. 0.1.0 leaves the spare behind, but not the certificate.
+    fn was_lost(data_root: &Path) -> bool {
+        let has_spare = state::spare_path(&Self::path(data_root)).exists();
+        FileDisk::new(&agent_folder(data_root)).exists()
+            || (has_spare && data_root.join("certs/node.crt").exists())
+    }
+
     /// Replaces the record: a crash leaves the old one or the new one.
     pub(crate) fn save(&self, data_root: &Path) -> Result<(), RecordError> {
         let path = Self::path(data_root);
         let write = || {
             let text = serde_json::to_string(self)? + "\n";
-            shoal_atomic_file::replace(&path, text.as_bytes(), 0o644, Durability::Synced)
+            state::write_with_spare(&path, text.as_bytes(), Durability::Synced)
         };
         write().map_err(|err| RecordError {
             action: "write",
@@ -108,6 +127,7 @@ impl NodeRecord {
 
     pub(crate) fn remove(data_root: &Path) -> Result<(), RecordError> {
         let path = Self::path(data_root);
+        drop(fs::remove_file(state::spare_path(&path)));
         // The removal must be durable before the files that the record vouches for are deleted.
         match fs::remove_file(&path).and_then(|()| fs::File::open(data_root)?.sync_all()) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => {

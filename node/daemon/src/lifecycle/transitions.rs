@@ -345,6 +345,9 @@ async fn try_resume(node: &Arc<Context>) -> Result<(), LifecycleError> {
         return Ok(());
     }
     let Some(identity) = node.files.identity.load()? else {
+        if node.files.has_record() {
+            return Err(node.files.identity.missing_certificate().into());
+        }
         node.state.set(State::Alone);
         return Ok(());
     };
@@ -414,7 +417,7 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         }
         leaving::remove_tasks(node).await;
     } else if force && matches!(*state, State::Alone) {
-        // A node that has lost its certificate or its record starts alone, but still has its tasks and networks.
+        // A node that has lost both its certificate and its record starts alone, but still has its tasks and networks.
         if node.files.has_leftovers() {
             leaving::remove_tasks(node).await;
         } else if !node.machine.remove_overlay().await {

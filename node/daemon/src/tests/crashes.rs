@@ -33,6 +33,8 @@ async fn a_crash_during_join_never_makes_a_second_node() {
     // No seam lies between the certificate and the record.
     let mut before_record = files(host.root.path());
     assert!(before_record.remove(&host.path("node.json")));
+    assert!(before_record.remove(&host.path("node.json.spare")));
+    before_record.retain(|path| !path.starts_with(host.path("agent")));
     crashes.push(copy(host.root.path(), &before_record));
     let mut outcomes = BTreeSet::new();
     for root in crashes {

@@ -65,6 +65,8 @@ impl Host {
     pub(super) async fn restart(self, damaged: &[&str]) -> Self {
         self.node.shutdown().await;
         for name in damaged {
+            // A new file has no checksum, so it is not repaired.
+            std::fs::remove_file(self.path(name)).unwrap();
             std::fs::write(self.path(name), "").unwrap();
         }
         let host = Self::open(self.root, self.addr);
