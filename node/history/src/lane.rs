@@ -2,17 +2,21 @@
 //!
 //! A record is a JSON object whose first field is `serial`. Nothing is synced unless the writer asks for it, so that no
 //! container's disk waits. A line that is torn or damaged is skipped.
+//!
+//! On disk, each record has the checksum of its line as a last field. 0.1.0 ignores that field, and its own lines have none.
 
+use shoal_atomic_file::state;
 use shoal_model::Timestamp;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// No file is larger.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 512 << 10;
-/// The beginning of a file that has the serial of its first record.
-const HEAD_BYTES: u64 = 64;
+/// Follows a record's own fields. Eight hexadecimal digits and [`LINE_END`] come after it.
+const CHECKSUM_FIELD: &str = r#","crc":""#;
+const LINE_END: &str = "\"}\n";
 
 /// The writing end.
 pub(crate) struct Lane {
@@ -43,11 +47,12 @@ impl Lane {
 
     pub(crate) fn last_serial(&self) -> Option<Timestamp> {
         let (_, newest) = segments(&self.directory).ok()?.pop()?;
-        last_serial_in(&fs::read(newest).ok()?)
+        last_serial_in(&read(&newest).ok()?)
     }
 
     /// `line` ends with its line feed.
     pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
+        let line = with_checksum(line);
         let needed = line.len() as u64;
         let (mut file, bytes) = match self.open.take() {
             Some((file, bytes)) if bytes + needed < SEGMENT_BYTES_MAX => (file, bytes),
@@ -57,7 +62,7 @@ impl Lane {
             }
         };
         self.is_synced = false;
-        file.write_all(line)?;
+        file.write_all(&line)?;
         self.open = Some((file, bytes + needed));
         Ok(())
     }
@@ -103,9 +108,10 @@ pub(crate) fn serial_of(line: &[u8]) -> Option<Timestamp> {
 
 /// The lowest serial in a file, unless its beginning is damaged.
 pub(crate) fn first_serial(segment: &Path) -> Option<Timestamp> {
-    let mut head = Vec::new();
-    File::open(segment).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
-    serial_of(head.trim_ascii_start())
+    let file = io::BufReader::new(File::open(segment).ok()?.take(SEGMENT_BYTES_MAX));
+    let mut line = file.split(b'\n').map_while(Result::ok).find(|line| !line.is_empty())?;
+    line.push(b'\n');
+    serial_of(&checked(&line)?)
 }
 
 /// The highest serial in the text of a file.
@@ -113,7 +119,7 @@ pub(crate) fn last_serial_in(text: &[u8]) -> Option<Timestamp> {
     text.rsplit(|byte| *byte == b'\n').find_map(serial_of)
 }
 
-/// The text of a file. One that was dropped meanwhile has none.
+/// The text of a file, without its damaged lines and its checksums. One that was dropped meanwhile has none.
 pub(crate) fn read(segment: &Path) -> io::Result<Vec<u8>> {
     let file = match File::open(segment) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -121,5 +127,57 @@ pub(crate) fn read(segment: &Path) -> io::Result<Vec<u8>> {
     };
     let mut bytes = Vec::new();
     file.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    let mut text = Vec::with_capacity(bytes.len());
+    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+        match checked(line) {
+            Some(line) => text.extend_from_slice(&line),
+            // Zeros are what a power cut leaves of blocks that were never written.
+            None if line.contains(&0) => {}
+            None => state::note_damage(segment),
+        }
+    }
+    Ok(text)
+}
+
+fn with_checksum(line: &[u8]) -> Vec<u8> {
+    let Some(fields) = line.strip_suffix(b"}\n") else { return line.to_vec() };
+    let end = format!("{CHECKSUM_FIELD}{:08x}{LINE_END}", state::checksum(fields));
+    [fields, end.as_bytes()].concat()
+}
+
+/// The line as it was before [`with_checksum`], or `None` if it does not match its checksum.
+fn checked(line: &[u8]) -> Option<Vec<u8>> {
+    let parts = line.strip_suffix(LINE_END.as_bytes()).and_then(|rest| {
+        let (rest, digits) = rest.split_last_chunk::<8>()?;
+        Some((rest.strip_suffix(CHECKSUM_FIELD.as_bytes())?, digits))
+    });
+    let Some((fields, digits)) = parts else { return Some(line.to_vec()) };
+    let expected = u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?;
+    (state::checksum(fields) == expected).then(|| [fields, b"}\n"].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_changes_a_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut lane = Lane::new(dir.path().to_owned(), 2 * SEGMENT_BYTES_MAX);
+        lane.append(b"{\"serial\":17,\"user\":\"anna\"}\n").unwrap();
+        let (_, path) = segments(dir.path()).unwrap().remove(0);
+        assert_eq!(read(&path).unwrap(), b"\n{\"serial\":17,\"user\":\"anna\"}\n");
+        let whole = fs::read(&path).unwrap();
+        for bit in 0..whole.len() * 8 {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&path, bytes).unwrap();
+            for serial in [lane.last_serial(), first_serial(&path)] {
+                assert!(serial.is_none_or(|serial| serial == Timestamp(17)), "bit {bit}");
+            }
+            if let Ok(record) = serde_json::from_slice::<serde_json::Value>(&read(&path).unwrap()) {
+                assert_eq!(record["user"], "anna", "bit {bit}");
+            }
+        }
+    }
 }
