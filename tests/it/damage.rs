@@ -1,12 +1,25 @@
 //! Files that are cut off or overwritten, daemons killed at any instant, input that makes no sense.
 
 use crate::harness::{TestCluster, eventually, inside, with_cluster, with_hosts};
+use crate::stories::play;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
+
+/// Replaces a file as another version would. The new one has no checksum, so the daemon does not repair it.
+pub(crate) fn rewrite(path: &Path, bytes: impl AsRef<[u8]>) {
+    std::fs::remove_file(path).unwrap();
+    std::fs::write(path, bytes).unwrap();
+}
+
+/// Leaves the first half of a file, and nothing to repair it from.
+pub(crate) fn cut_for_good(path: &Path) {
+    let bytes = std::fs::read(path).unwrap();
+    rewrite(path, &bytes[..bytes.len() / 2]);
+}
 
 fn host_dir(test: &TestCluster, host: &str) -> PathBuf {
     test.cluster().host(host).unwrap().dir.clone()
@@ -29,13 +42,28 @@ async fn logged(test: &TestCluster, host: &str, words: &[&str]) {
 }
 
 #[test]
+fn root_every_file_has_a_rule_and_damage_to_all_at_once_costs_no_task() {
+    with_cluster(1, 1, async |test| {
+        test.allow_slow_restarts().await;
+        play(test, "damaged_disks rules together", &[]).await;
+    });
+}
+
+#[test]
+fn root_each_file_is_flipped_cut_and_removed_by_itself() {
+    with_cluster(1, 1, async |test| {
+        test.allow_slow_restarts().await;
+        play(test, "damaged_disks rules apart", &[]).await;
+    });
+}
+
+#[test]
 fn root_damaged_list_of_images_is_made_anew_and_info_says_so() {
     with_hosts(1, 0, &[], async |test| {
         let id = test.shoal("manager1", "run -d busybox sleep 54322").await.trim().to_owned();
         test.shoal("manager1", "tag busybox mine:1").await;
         let root = host_dir(test, "manager1").join("data/images");
-        let list = std::fs::OpenOptions::new().write(true).open(root.join("index.json"));
-        list.unwrap().set_len(30).unwrap();
+        cut_for_good(&root.join("index.json"));
         restart(test, "manager1").await;
         logged(test, "manager1", &["index.json.damaged-", "set aside"]).await;
         eventually("info warns of the list", async || {
@@ -68,8 +96,7 @@ fn root_damaged_container_runs_until_it_is_killed_and_is_then_put_aside() {
         assert_eq!(processes(test, "manager1", "sleep\x0054321"), 2);
         let dir = host_dir(test, "manager1").join("data");
         let record = dir.join(format!("containers/{hurt}/container.json"));
-        let file = std::fs::OpenOptions::new().write(true).open(&record);
-        file.unwrap().set_len(20).unwrap();
+        cut_for_good(&record);
         for _ in 0..4 {
             restart(test, "manager1").await;
         }
@@ -110,7 +137,7 @@ fn processes(test: &TestCluster, host: &str, cmdline: &str) -> usize {
         .count()
 }
 
-fn entries(dir: &std::path::Path) -> usize {
+fn entries(dir: &Path) -> usize {
     std::fs::read_dir(dir).map_or(0, Iterator::count)
 }
 

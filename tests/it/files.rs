@@ -1,5 +1,6 @@
 //! Damaged files of a daemon: each is recovered or named with the way out, and the others do not notice.
 
+use crate::damage::cut_for_good;
 use crate::harness::{TestCluster, eventually, with_cluster};
 use std::collections::BTreeSet;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -203,7 +204,7 @@ fn root_damaged_files_of_a_worker_cost_no_container() {
         let bridge = test.docker("worker1", &network).await;
         for file in ["node.json", "agent/assignments", "networks/networks.json"] {
             stop(test, "worker1").await;
-            truncate(&data_root(test, "worker1").join(file));
+            cut_for_good(&data_root(test, "worker1").join(file));
             test.cluster_mut().restart_daemon("worker1").await.unwrap();
             test.wait_ready(2).await;
             test.wait_running("manager1", "web", 3).await;
@@ -220,7 +221,7 @@ fn root_damaged_files_of_a_worker_cost_no_container() {
         let list = "node ls --format {{.ID}}|{{.Hostname}}";
         let ids = test.shoal("manager1", list).await;
         stop(test, "worker1").await;
-        truncate(&data_root(test, "worker1").join("certs/node.crt"));
+        cut_for_good(&data_root(test, "worker1").join("certs/node.crt"));
         test.cluster_mut().restart_daemon("worker1").await.unwrap();
         eventually("the node says what to do", async || {
             let info = test.shoal("worker1", "info --format {{.Swarm.Error}}").await;
@@ -246,7 +247,7 @@ fn root_damaged_files_of_a_worker_cost_no_container() {
         stop(test, "worker1").await;
         for id in [task, &own] {
             let state = data_root(test, "worker1").join(format!("containers/{id}/state.json"));
-            truncate(&state);
+            cut_for_good(&state);
         }
         test.cluster_mut().restart_daemon("worker1").await.unwrap();
         test.wait_running("manager1", "web", 3).await;

@@ -71,7 +71,7 @@ fn leaves_nothing_after(damage: fn(&Path)) {
 
 #[test]
 fn root_node_with_a_corrupt_certificate_leaves_nothing_behind() {
-    leaves_nothing_after(|root| std::fs::write(root.join("certs/node.crt"), "rubbish").unwrap());
+    leaves_nothing_after(|root| crate::damage::rewrite(&root.join("certs/node.crt"), "rubbish"));
 }
 
 #[test]

@@ -327,6 +327,9 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().host_mut(host).unwrap().kill_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
+        // The two halves of `crash`, for a script that has something to do in between.
+        "kill-daemon" => test.cluster_mut().host_mut(host).unwrap().kill_daemon().await.unwrap(),
+        "start-daemon" => test.cluster_mut().restart_daemon(host).await.unwrap(),
         "unplug" | "plug" => test.cluster().switch.set_cable(host, action == "plug").await.unwrap(),
         "find" => {}
         // From now on, `kill` and `reboot` drop what the host has not synced.

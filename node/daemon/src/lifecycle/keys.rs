@@ -82,7 +82,8 @@ impl Keys {
     /// Reads the sealed keys into memory.
     pub(super) fn unlock(&self, key: &UnlockKey) -> Result<(), SealError> {
         let path = self.sealed_path();
-        let plain = state::parse(&path, |sealed| SEALED.open(key, sealed)).map_err(failed("read", &path))??;
+        let plain = state::parse(&path, |sealed| SEALED.open(key, sealed))
+            .map_err(failed("read", &path))??;
         let (raft, node) = plain.split_first_chunk().ok_or(OpenError::Damaged)?;
         let node = NodeKey::from_pkcs8_der(node).map_err(|_| OpenError::Damaged)?;
         let mut held = self.held();

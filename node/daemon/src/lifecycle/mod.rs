@@ -23,6 +23,6 @@ mod transitions;
 
 pub(crate) use address::parse as parse_address;
 pub use certificate::join_token;
-pub(crate) use record::agent_folder;
 pub use handle::Lifecycle;
 pub(crate) use record::NodeRecord;
+pub(crate) use record::agent_folder;

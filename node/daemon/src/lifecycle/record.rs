@@ -88,13 +88,14 @@ impl NodeRecord {
             drop(fs::remove_file(state::spare_path(&path)));
             return Ok(None);
         }
-        let record = match state::parse_with_spare(&path, |text| serde_json::from_slice::<Self>(text)) {
-            Ok(parsed) => parsed.map_err(|err| error(true, err.into()))?,
-            Err(err) => {
-                let is_damage = err.kind() == io::ErrorKind::NotFound || state::is_damage(&err);
-                return Err(error(is_damage, err));
-            }
-        };
+        let record =
+            match state::parse_with_spare(&path, |text| serde_json::from_slice::<Self>(text)) {
+                Ok(parsed) => parsed.map_err(|err| error(true, err.into()))?,
+                Err(err) => {
+                    let is_damage = err.kind() == io::ErrorKind::NotFound || state::is_damage(&err);
+                    return Err(error(is_damage, err));
+                }
+            };
         if record.version != Self::VERSION {
             let text = format!("version {} is not supported by this binary", record.version);
             return Err(failed(io::Error::other(text)));

@@ -160,10 +160,7 @@ impl Returns {
         pending.in_flight = None;
         let changed = done && pending.containers.remove(&container);
         if changed && let Err(err) = self.write(&pending).await {
-            tracing::warn!(
-                err = chain(&err),
-                "the record of addresses to release is out of date"
-            );
+            tracing::warn!(err = chain(&err), "the record of addresses to release is out of date");
         }
         drop(pending);
         self.answered.notify_waiters();

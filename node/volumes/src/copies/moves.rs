@@ -159,7 +159,8 @@ pub(crate) async fn receive(
         stream.send(&Err::<Offer, _>(ReportedError::new(why))).await?;
         return Ok(false);
     }
-    let whole = state::read(&staged.home.join(RECEIVED)).ok().and_then(|name| String::from_utf8(name).ok());
+    let whole =
+        state::read(&staged.home.join(RECEIVED)).ok().and_then(|name| String::from_utf8(name).ok());
     stream.send(&Ok::<_, ReportedError>(Offer(Vec::from_iter(whole.clone())))).await?;
     let Plan { snapshot, parent, age: _ } = next(stream).await?;
     let name = wire::name(snapshot);
