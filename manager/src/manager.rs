@@ -6,6 +6,7 @@
 
 mod bootstrap;
 mod handler;
+mod healing;
 mod host;
 mod member;
 mod place;
@@ -18,8 +19,9 @@ mod tests;
 mod ticks;
 
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
+pub use healing::Newcomer;
 pub use host::Host;
-pub use member::{RecordError, forget};
+pub use member::{RecordError, forget, has_member};
 pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
@@ -35,14 +37,14 @@ use crate::dispatcher::Dispatcher;
 use crate::images::Tracker;
 use crate::loops;
 use crate::raft::{
-    Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, StartError, Timing,
+    Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, Restart, StartError, Timing, require_log,
 };
 use crate::role_manager::RoleManager;
 use crate::rules::IdSource;
 use crate::store::{Entity, State, Store, WatchItem, role_now};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use member::MemberRecord;
+use member::{Joining, MemberRecord};
 use shoal_model::Opaque;
 use shoal_model::cluster::RaftTicks;
 use shoal_model::command::{Object, StoreAction};
@@ -121,8 +123,20 @@ pub enum ManagerError {
     #[error("failed to create the cluster")]
     Found(#[source] ProposeError),
     /// No manager admitted this node to Raft.
-    #[error("failed to join the managers' Raft group")]
+    #[error("this node has no Raft log, and failed to join the managers' Raft group")]
     Place(#[from] RaftJoinError),
+}
+
+impl ManagerError {
+    /// Whether the disk has lost or changed something, so that only a new log helps. See [`Newcomer::give_up_log`].
+    pub const fn is_damage(&self) -> bool {
+        match self {
+            Self::Record(err) => matches!(err, RecordError::Decode { .. }),
+            Self::Key(err) => err.is_damage(),
+            Self::Raft(StartError::Log(err)) => err.is_damage(),
+            Self::Occupied { .. } | Self::Raft(_) | Self::Found(_) | Self::Place(_) => false,
+        }
+    }
 }
 
 /// Starts managers.
@@ -155,38 +169,25 @@ impl Manager {
                     }
                     bootstrap::FIRST_RAFT_ID
                 }
-                (Start::Join(_), Some(record)) => record.raft_id,
-                (Start::Join(managers), None) => {
-                    ticks.save(ticks::ask(&*options.connector, managers).await.unwrap_or_default());
-                    let raft_id = place::ask(
-                        &*options.connector,
-                        managers,
-                        options.advertise,
-                        place::PLACE_WAIT_MAX,
-                    )
-                    .await?;
-                    MemberRecord { raft_id }.save(&*options.disk, &options.data_dir)?;
+                (Start::Join(_), Some(MemberRecord { raft_id })) => {
+                    let directory = options.data_dir.join(member::log_dir_name(raft_id));
+                    require_log(&*options.disk, &directory)
+                        .map_err(|err| ManagerError::Raft(err.into()))?;
                     raft_id
                 }
+                (Start::Join(managers), None) => new_place(&options, managers, &ticks).await?,
             };
             let store = Store::new();
             let raft = match start_raft(&options, raft_id, ticks.load(), &store).await {
-                Err(_) if has_another_place(&options, raft_id).await => {
+                Err(err) if !err.is_damage() && has_another_place(&options, raft_id).await => {
                     forget(&*options.disk, &options.data_dir)?;
                     return Self::start(options).await;
                 }
                 started => started?,
             };
-            if let Start::Join(managers) = &options.start {
-                raft.roster().set_listed(managers.clone());
-            }
-            if let Start::Found(first) = options.start {
-                if let Err(err) = raft.bootstrap(first).await {
-                    raft.shutdown().await;
-                    return Err(ManagerError::Found(err));
-                }
-                // The record is written last, so a crash before this point founds no cluster.
-                MemberRecord { raft_id }.save(&*options.disk, &options.data_dir)?;
+            if let Err(err) = take_place(&options, &raft, raft_id, record).await {
+                raft.shutdown().await;
+                return Err(err);
             }
             let context = Context {
                 identity: options.connector.own_identity(),
@@ -207,12 +208,43 @@ impl Manager {
     }
 }
 
-/// A manager with a damaged log is demoted and promoted to give it a new one. That may be over before it has had a
+/// Gets a Raft id that has never been used.
+async fn new_place(
+    options: &ManagerOptions,
+    managers: &[ManagerPeer],
+    ticks: &TicksFile,
+) -> Result<RaftNodeId, RaftJoinError> {
+    let (disk, connector) = (&*options.disk, &*options.connector);
+    let (data_dir, node_id) = (options.data_dir.as_path(), options.node_id);
+    Newcomer { disk, data_dir, node_id, connector, managers }.prepare(place::PLACE_WAIT_MAX).await?;
+    ticks.save(ticks::ask(connector, managers).await.unwrap_or_default());
+    place::ask(connector, managers, options.advertise, place::PLACE_WAIT_MAX).await
+}
+
+/// The last step before a member serves. Its record is written after its log, so a crash before that founds no cluster,
+/// and a record without a log is damage.
+async fn take_place(
+    options: &ManagerOptions,
+    raft: &RaftHandle,
+    raft_id: RaftNodeId,
+    record: Option<MemberRecord>,
+) -> Result<(), ManagerError> {
+    match &options.start {
+        Start::Join(managers) => raft.roster().set_listed(managers.clone()),
+        Start::Found(first) => raft.bootstrap(first.clone()).await.map_err(ManagerError::Found)?,
+    }
+    if record.is_none() {
+        MemberRecord { raft_id }.save(&*options.disk, &options.data_dir)?;
+    }
+    Ok(Joining::remove(&*options.disk, &options.data_dir)?)
+}
+
+/// A manager whose log can't be read is demoted and promoted to give it a new one. That may be over before it has had a
 /// worker's certificate, so it has to ask.
 async fn has_another_place(options: &ManagerOptions, own: RaftNodeId) -> bool {
     let Start::Join(managers) = &options.start else { return false };
-    let asked = place::ask(&*options.connector, managers, options.advertise, Duration::ZERO);
-    asked.await.is_ok_and(|place| place != own)
+    let view = place::look_up(&*options.connector, managers, options.node_id, Duration::ZERO);
+    view.await.is_ok_and(|view| place::is_superseded(&view, own))
 }
 
 async fn start_raft(
@@ -337,19 +369,18 @@ impl ManagerHandle {
         self.parts.raft.sync_stats()
     }
 
-    /// Waits until this manager has stopped because its disk is full, and returns the reason. It can be restarted: it
-    /// acknowledged no failed write, and its successful writes are intact. After any other disk failure the content is
-    /// unknown, and the manager stays stopped.
-    pub async fn stopped_without_room(&self) -> String {
+    /// Waits until this manager has stopped in a way that a new start can mend, and returns the reason. After any other
+    /// disk failure the content is unknown, and the manager stays stopped.
+    pub async fn stopped_for_restart(&self) -> (Restart, String) {
         let mut leadership = self.parts.context.consensus.leadership();
         let stopped = leadership.wait_for(|now| matches!(now, Leadership::Stopped { .. }));
         let reason = stopped.await.ok().and_then(|now| match &*now {
             Leadership::Stopped { reason } => Some(reason.clone()),
             Leadership::Leader { .. } | Leadership::Follower { .. } => None,
         });
-        match reason {
-            Some(reason) if self.parts.raft.stopped_without_room() => reason,
-            _ => std::future::pending().await,
+        match self.parts.raft.restart().zip(reason) {
+            Some(stop) => stop,
+            None => std::future::pending().await,
         }
     }
 

@@ -6,12 +6,12 @@
 use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
 use crate::conditions::lost_quorum::leader;
 use crate::context::Context;
-use crate::raft::{Disk, RaftHandle, read_all};
+use crate::raft::{Disk, RaftHandle, read_all, with_crc, without_crc};
 use crate::store::State;
 use shoal_model::alert::{Form, Outbox, Receiver};
 use shoal_model::condition::Condition;
 use shoal_model::id::ReceiverId;
-use shoal_model::{NodeId, codec};
+use shoal_model::{NodeId, codec, level};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -44,7 +44,9 @@ impl QuorumAlerts {
     ) -> Self {
         let path = data_dir.join(FILE_NAME);
         let bytes = disk.open(&path).and_then(|file| read_all(&*file));
-        let outboxes = bytes.ok().and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or_default();
+        // A checksum that does not match stays on the bytes, and the codec refuses what follows a value.
+        let decode = |bytes: Vec<u8>| codec::decode(without_crc(&bytes).unwrap_or(&bytes)).ok();
+        let outboxes = bytes.ok().and_then(decode).unwrap_or_default();
         Self { context: context.clone(), raft, node_id, disk, path, outboxes }
     }
 
@@ -107,7 +109,11 @@ impl QuorumAlerts {
     }
 
     async fn save(&mut self) -> io::Result<()> {
-        let bytes = codec::encode(&self.outboxes).map_err(io::Error::other)?;
+        let mut bytes = codec::encode(&self.outboxes).map_err(io::Error::other)?;
+        // 0.1.0 does not expect a checksum.
+        if self.context.store.view().feature_level() >= level::V0_2 {
+            bytes = with_crc(bytes);
+        }
         let disk = Arc::clone(&self.disk);
         let path = self.path.clone();
         let write = shoal_spawn::spawn_blocking(move || disk.replace(&path, &bytes));

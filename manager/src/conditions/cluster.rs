@@ -1,7 +1,7 @@
 //! The rules for the cluster as a whole, its nodes and its certificates.
 
 use super::backups;
-use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
+use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
 use crate::rules::arguments;
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
@@ -145,6 +145,8 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     }
     let is_short_of_memory =
         node.description.as_ref().is_some_and(|description| description.is_short_of_memory);
+    let has_new_log = node.spec.role == NodeRole::Manager
+        && node.logs_replaced_at.last().is_some_and(|at| inputs.now.since(*at) < DAY);
     vec![
         // The tasks that are still wanted there are those that could not move.
         node.is_down().then(|| down("is down", "ps --filter desired-state=running")),
@@ -155,6 +157,12 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
         is_short_of_memory.then(|| {
             let reason = format!("node `{name}` is nearly out of memory");
             about.warning(Kind::MemoryLow, &reason, &format!("shoal usage --node {argument}"))
+        }),
+        has_new_log.then(|| {
+            let reason = format!(
+                "manager `{name}` had a damaged Raft log and was given a new one, so its disk may be failing"
+            );
+            about.warning(Kind::ManagerLogDamaged, &reason, "shoal node ls")
         }),
     ]
 }

@@ -1,6 +1,6 @@
-//! The record of this node's place in Raft, on disk.
+//! The record of this node's place in Raft, on disk, and the directories of its logs.
 
-use crate::raft::Disk;
+use crate::raft::{Disk, read_all, with_crc, without_crc};
 use serde::{Deserialize, Serialize};
 use shoal_model::RaftNodeId;
 use shoal_model::codec::{self, CodecError};
@@ -8,6 +8,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const RECORD_NAME: &str = "member";
+const JOINING_NAME: &str = "joining";
+/// The directory with the last damaged log. It is named like a log, so that it is deleted with the others.
+const DAMAGED_NAME: &str = "log-damaged";
 
 /// Why the record can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +33,7 @@ pub enum RecordError {
     },
 }
 
-/// The place: it is written once, before the log has its first entry from others.
+/// The place: it is written once, after the log was created and before that has its first entry from others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MemberRecord {
     pub(super) raft_id: RaftNodeId,
@@ -45,7 +48,7 @@ impl MemberRecord {
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(err) => return Err(fail(err)),
         };
-        let bytes = crate::raft::read_all(&*file).map_err(fail)?;
+        let bytes = read_all(&*file).map_err(fail)?;
         let record =
             codec::decode(&bytes).map_err(|err| RecordError::Decode { path: path.clone(), err })?;
         Ok(Some(record))
@@ -63,6 +66,40 @@ impl MemberRecord {
     }
 }
 
+/// Says that whichever Raft id the cluster has for this node is unused, unless it is `spent`. The file is written before the
+/// node asks for an id, and deleted before it serves as a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Joining {
+    /// The id that the node gives up.
+    pub(super) spent: Option<RaftNodeId>,
+}
+
+impl Joining {
+    /// A damaged file counts as none, which is on the safe side.
+    pub(super) fn load(disk: &dyn Disk, data_dir: &Path) -> Option<Self> {
+        let bytes = disk.open(&data_dir.join(JOINING_NAME)).and_then(|file| read_all(&*file)).ok()?;
+        let id = u64::from_le_bytes(without_crc(&bytes)?.try_into().ok()?);
+        // Ids begin at 1.
+        Some(Self { spent: (id > 0).then_some(RaftNodeId(id)) })
+    }
+
+    pub(super) fn save(self, disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
+        let path = data_dir.join(JOINING_NAME);
+        let id = self.spent.map_or(0, |id| id.0);
+        disk.replace(&path, &with_crc(id.to_le_bytes().into())).map_err(failed("write", &path))
+    }
+
+    pub(super) fn remove(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
+        remove(disk, &data_dir.join(JOINING_NAME))?;
+        disk.sync_dir(data_dir).map_err(failed("sync", data_dir))
+    }
+}
+
+/// Whether `data_dir` has a member of Raft, or may have one.
+pub fn has_member(disk: &dyn Disk, data_dir: &Path) -> bool {
+    !matches!(MemberRecord::load(disk, data_dir), Ok(None))
+}
+
 /// Returns the name of the directory that holds the log of one Raft id.
 pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
     format!("log-{raft_id}")
@@ -75,36 +112,55 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
 /// The disk failed. The record is removed first, so leftover files are never mistaken for a membership.
 pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove(disk, &data_dir.join(RECORD_NAME))?;
+    remove(disk, &data_dir.join(JOINING_NAME))?;
     remove(disk, &data_dir.join(super::ticks::FILE_NAME))?;
     remove(disk, &data_dir.join(crate::alerts::FILE_NAME))?;
     remove_logs(disk, data_dir, "")
 }
 
+/// Forgets the place in Raft, and keeps the log of `spent`, if there is one, instead of any older damaged log.
+pub(super) fn set_aside(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    spent: Option<RaftNodeId>,
+) -> Result<(), RecordError> {
+    if let Some(log) = spent.map(|id| data_dir.join(log_dir_name(id)))
+        && !list(disk, &log)?.is_empty()
+    {
+        let kept = data_dir.join(DAMAGED_NAME);
+        empty(disk, &kept)?;
+        disk.rename(&log, &kept).map_err(failed("move", &log))?;
+        tracing::warn!(path = %kept.display(), "the damaged Raft log is set aside; the disk may be failing");
+    }
+    remove(disk, &data_dir.join(RECORD_NAME))?;
+    remove_logs(disk, data_dir, DAMAGED_NAME)
+}
+
 /// Deletes every log but the one in the directory `kept`.
 pub(super) fn remove_logs(disk: &dyn Disk, data_dir: &Path, kept: &str) -> Result<(), RecordError> {
-    let names = match disk.list(data_dir) {
-        Ok(names) => names,
-        Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(err) => {
-            return Err(RecordError::Io { verb: "list", path: data_dir.to_owned(), err });
-        }
-    };
-    for name in names.iter().filter(|name| name.starts_with("log-") && *name != kept) {
-        let directory = data_dir.join(name);
-        let files = disk.list(&directory).map_err(|err| RecordError::Io {
-            verb: "list",
-            path: directory.clone(),
-            err,
-        })?;
-        for file in files {
-            remove(disk, &directory.join(file))?;
-        }
+    for name in list(disk, data_dir)?.iter().filter(|name| name.starts_with("log-") && *name != kept) {
+        empty(disk, &data_dir.join(name))?;
     }
-    disk.sync_dir(data_dir).map_err(|err| RecordError::Io {
-        verb: "sync",
-        path: data_dir.to_owned(),
-        err,
-    })
+    match disk.sync_dir(data_dir) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
+        synced => synced.map_err(failed("sync", data_dir)),
+    }
+}
+
+fn empty(disk: &dyn Disk, directory: &Path) -> Result<(), RecordError> {
+    list(disk, directory)?.iter().try_for_each(|file| remove(disk, &directory.join(file)))
+}
+
+/// A directory that is not there counts as empty.
+fn list(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, RecordError> {
+    match disk.list(directory) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(failed("list", directory)),
+    }
+}
+
+fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RecordError {
+    move |err| RecordError::Io { verb, path: path.to_owned(), err }
 }
 
 fn remove(disk: &dyn Disk, path: &Path) -> Result<(), RecordError> {

@@ -1,12 +1,17 @@
 //! Asks the leader for a place in Raft, and notifies it when this manager's address has changed.
 
+use super::member::RecordError;
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::role_manager::RoleManager;
-use shoal_model::control::{RaftJoinRequest, RaftJoinResponse};
-use shoal_model::rpc::Method;
+use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::control::request::GetNode;
+use shoal_model::control::{
+    ControlRequest, NodeView, RaftJoinRequest, RaftJoinResponse, RaftRejoinRequest, Response as _,
+};
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeId, RaftNodeId};
+use shoal_model::{NodeId, NodeRole, RaftNodeId};
 use shoal_transport::{CallError, Connector, Expect, call};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -38,48 +43,108 @@ pub enum RaftJoinError {
         err: CallError,
     },
     /// No manager could decide in time.
-    #[error("no manager admitted this node to Raft within {} s; the last one tried was {addr}", PLACE_WAIT_MAX.as_secs())]
+    #[error("no leader has answered; one of the managers asked was {addr}")]
     TimedOut {
-        /// The last manager that was asked.
+        /// The manager with the most telling answer.
         addr: SocketAddr,
         /// The manager's answer.
         #[source]
         err: CallError,
     },
+    /// The answer about this node was of another type.
+    #[error("failed to look this node up")]
+    Answer(#[from] RpcError),
+    /// A manager of 0.1.0 may lead.
+    #[error("at feature level {level} the cluster can't replace a manager's log by itself")]
+    OldCluster { level: u32 },
+    #[error(transparent)]
+    Record(#[from] RecordError),
 }
 
-/// Asks one manager after the other until the leader answers.
+/// This node as the leader has it.
+pub(super) async fn look_up(
+    connector: &dyn Connector,
+    managers: &[ManagerPeer],
+    node_id: NodeId,
+    wait_max: Duration,
+) -> Result<NodeView, RaftJoinError> {
+    let request = ControlRequest::from(GetNode(node_id));
+    let frame = call_leader(connector, managers, (Method::Control, &request), wait_max).await?;
+    Ok(NodeView::from_frames(vec![frame])?)
+}
+
+/// Whether the cluster wants this node as a manager, but no longer as the member `own`.
+pub(super) fn is_superseded(view: &NodeView, own: RaftNodeId) -> bool {
+    view.node.spec.role == NodeRole::Manager
+        && view.node.manager.as_ref().is_none_or(|manager| manager.raft_id != own)
+}
+
+/// Asks for this node's Raft id. It gets one if it has none.
 pub(super) async fn ask(
     connector: &dyn Connector,
     managers: &[ManagerPeer],
     advertise: SocketAddr,
     wait_max: Duration,
 ) -> Result<RaftNodeId, RaftJoinError> {
-    let deadline = Instant::now() + wait_max;
     let request = RaftJoinRequest { addr: advertise };
-    let mut last = RaftJoinError::NobodyKnown;
+    let answer: RaftJoinResponse =
+        call_leader(connector, managers, (Method::RaftJoin, &request), wait_max).await?;
+    Ok(answer.raft_id)
+}
+
+/// Has the leader give this node another Raft id than `old`.
+pub(super) async fn replace(
+    connector: &dyn Connector,
+    managers: &[ManagerPeer],
+    old: RaftNodeId,
+    wait_max: Duration,
+) -> Result<(), RaftJoinError> {
+    let request = RaftRejoinRequest { old };
+    match call_leader(connector, managers, (Method::RaftRejoin, &request), wait_max).await {
+        Err(RaftJoinError::TimedOut { addr, err }) if is_not_now(&err) => {
+            Err(RaftJoinError::Refused { addr, err })
+        }
+        answer => answer,
+    }
+}
+
+/// Asks one manager after the other until the leader answers. A node whose own manager does not run refuses everybody, so
+/// a refusal counts only once all were asked.
+async fn call_leader<Req: Serialize + Sync, Resp: DeserializeOwned>(
+    connector: &dyn Connector,
+    managers: &[ManagerPeer],
+    (method, request): (Method, &Req),
+    wait_max: Duration,
+) -> Result<Resp, RaftJoinError> {
+    let deadline = Instant::now() + wait_max;
     loop {
+        let mut failures = Vec::new();
         for peer in managers {
             let expect = Expect::exactly(peer);
-            let addr = peer.addr;
-            let answer: Result<RaftJoinResponse, _> =
-                call(connector, addr, expect, Method::RaftJoin, &request, ASK_DEADLINE).await;
-            match answer {
-                Ok(response) => return Ok(response.raft_id),
-                Err(err) if is_final(&err) => return Err(RaftJoinError::Refused { addr, err }),
-                Err(err) => last = RaftJoinError::TimedOut { addr, err },
+            match call(connector, peer.addr, expect, method, request, ASK_DEADLINE).await {
+                Ok(answer) => return Ok(answer),
+                Err(err) => failures.push((peer.addr, err)),
             }
         }
-        if managers.is_empty() || Instant::now() >= deadline {
-            return Err(last);
+        let telling = failures.into_iter().max_by_key(|(_, err)| (is_not_now(err), is_final(err)));
+        let (addr, err) = telling.ok_or(RaftJoinError::NobodyKnown)?;
+        if is_final(&err) {
+            return Err(RaftJoinError::Refused { addr, err });
+        }
+        if Instant::now() >= deadline {
+            return Err(RaftJoinError::TimedOut { addr, err });
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }
 }
 
+/// Whether the leader has understood the request, and does not grant it in the present state.
+fn is_not_now(err: &CallError) -> bool {
+    matches!(err, CallError::Remote(error) if error.code == ErrorCode::FailedPrecondition)
+}
+
 /// Neither a conflict with a concurrently joining node nor a reply from a non-leader is a final answer.
 fn is_final(err: &CallError) -> bool {
-    use shoal_model::rpc::ErrorCode;
     match err {
         CallError::Remote(error) => match error.code {
             ErrorCode::InvalidArgument | ErrorCode::PermissionDenied => true,
@@ -110,7 +175,6 @@ pub(super) struct Membership<'a> {
 impl Membership<'_> {
     /// Returns once the cluster reports a different place in Raft for this node than `raft_id`.
     pub(super) async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
-        let addr = self.advertise;
         loop {
             tokio::time::sleep(PLACE_CHECK_PAUSE).await;
             if self.context.consensus.leadership().borrow().is_leader() {
@@ -118,8 +182,10 @@ impl Membership<'_> {
             }
             let others: Vec<_> =
                 managers().into_iter().filter(|peer| peer.node_id != self.node_id).collect();
-            match ask(self.connector, &others, addr, Duration::ZERO).await {
-                Ok(place) if place != self.raft_id => return,
+            match look_up(self.connector, &others, self.node_id, Duration::ZERO).await {
+                Ok(view) if is_superseded(&view, self.raft_id) => return,
+                // It may be promoted again before it has a worker's certificate.
+                Ok(view) if view.node.spec.role != NodeRole::Manager => {}
                 Ok(_) => return std::future::pending().await,
                 Err(err) => {
                     let err = err.to_string();

@@ -1,5 +1,7 @@
 //! Managers as they run in production, on loopback sockets and real files.
 
+mod healing;
+
 use super::{Founding, FoundingRequest, ManagerHandle, ManagerOptions, RandomIds, Start};
 use super::{Manager, ManagerError, SystemClock, forget, found};
 use crate::consensus::Leadership;

@@ -1,6 +1,7 @@
 //! Logs one line when a manager stops answering and one when it is back. Raft retries many times a second, so
-//! single failures are not logged.
+//! single failures are not logged. Also remembers what each member has acknowledged, to notice a log that goes back.
 
+use super::types::{LogId, Vote};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::RaftNodeId;
 use shoal_model::session::ManagerPeer;
@@ -18,6 +19,15 @@ pub(crate) struct Contacts {
     silent: Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>,
     /// When a leader's message was last accepted.
     followed_at: Arc<Mutex<Option<Instant>>>,
+    acknowledged: Arc<Mutex<BTreeMap<RaftNodeId, Acknowledged>>>,
+}
+
+/// The last entry that a member has reported as durable.
+struct Acknowledged {
+    /// The leadership in which it did so. Another leader may replace the entry.
+    vote: Vote,
+    index: u64,
+    at: Instant,
 }
 
 struct Silence {
@@ -55,6 +65,19 @@ impl Contacts {
             let away_s = since.elapsed().as_secs();
             tracing::info!(node_id = %peer.node_id, addr = %peer.addr, away_s, "manager is reachable again");
         }
+    }
+
+    pub(crate) fn acknowledged(&self, id: RaftNodeId, vote: Vote, last: LogId) {
+        let mut all = self.acknowledged.lock();
+        if all.get(&id).is_none_or(|old| old.vote != vote || old.index < last.index) {
+            all.insert(id, Acknowledged { vote, index: last.index, at: Instant::now() });
+        }
+    }
+
+    /// Whether a member that `lacks` an entry had acknowledged it before the question was `sent`.
+    pub(crate) fn has_forgotten(&self, id: RaftNodeId, vote: Vote, lacks: LogId, sent: Instant) -> bool {
+        let all = self.acknowledged.lock();
+        all.get(&id).is_some_and(|it| it.vote == vote && it.index >= lacks.index && it.at < sent)
     }
 
     /// A follower calls no one. Its leader reports on the other members from now on.

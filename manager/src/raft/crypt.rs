@@ -24,6 +24,8 @@ pub(crate) const TAG_BYTES: usize = 16;
 const KEY_FORMAT: u8 = 1;
 /// Second byte of the key file: the key itself follows. Other numbers are for keys that are wrapped by another one.
 const KEY_PLAIN: u8 = 0;
+/// Bytes of the key file. It has no checksum, so any later format must be longer, or it is taken for damage.
+const KEY_FILE_BYTES: usize = 2 + KEY_BYTES;
 
 /// Why a key could not be loaded or created.
 #[derive(Debug, thiserror::Error)]
@@ -45,9 +47,22 @@ pub enum KeyError {
         path: PathBuf,
         reason: String,
     },
+    /// The file has lost the key.
+    #[error("the Raft key `{path}` is damaged: {reason}")]
+    Damaged { path: PathBuf, reason: String },
+    /// There is no key file.
+    #[error("the Raft key `{path}` is missing")]
+    Missing { path: PathBuf },
     /// The random source failed.
     #[error("the system's random source failed")]
     Random,
+}
+
+impl KeyError {
+    /// Whether the key is lost, as opposed to unreadable for now or for this binary.
+    pub const fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Missing { .. })
+    }
 }
 
 /// The master key of this node's Raft files.
@@ -60,32 +75,45 @@ impl RaftKey {
         Self(Redacted(bytes))
     }
 
-    /// Reads the key file, or makes it, mode 0600, if there is none.
+    /// Reads the key file.
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub fn load(disk: &dyn Disk, path: &Path) -> Result<Self, KeyError> {
+        match disk.open(path).and_then(|file| read_all(&*file)) {
+            Ok(bytes) => Self::parse(path, &bytes),
+            Err(err) if err.kind() == io::ErrorKind::NotFound => {
+                Err(KeyError::Missing { path: path.to_owned() })
+            }
+            Err(err) => Err(KeyError::Io { verb: "read", path: path.to_owned(), err }),
+        }
+    }
+
+    /// Reads the key file, or makes a new one, mode 0600, if it is missing or damaged. This is for a node that has no log.
     ///
     /// # Errors
     /// See [`KeyError`].
     pub fn load_or_create(disk: &dyn Disk, path: &Path) -> Result<Self, KeyError> {
-        let fail = |verb, err| KeyError::Io { verb, path: path.to_owned(), err };
-        match disk.open(path) {
-            Ok(file) => {
-                let bytes = read_all(&*file).map_err(|err| fail("read", err))?;
-                Self::parse(path, &bytes)
-            }
-            Err(err) if err.kind() == io::ErrorKind::NotFound => Self::create(disk, path),
-            Err(err) => Err(fail("read", err)),
+        match Self::load(disk, path) {
+            Err(err) if err.is_damage() => Self::create(disk, path),
+            loaded => loaded,
         }
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, KeyError> {
-        let refuse = |reason: String| KeyError::Format { path: path.to_owned(), reason };
+        let newer = |reason: String| KeyError::Format { path: path.to_owned(), reason };
+        let damaged = |reason: String| KeyError::Damaged { path: path.to_owned(), reason };
+        let is_longer = bytes.len() > KEY_FILE_BYTES;
         match bytes {
             [KEY_FORMAT, KEY_PLAIN, key @ ..] => key
                 .try_into()
                 .map(|key| Self(Redacted(key)))
-                .map_err(|_| refuse(format!("{} bytes instead of {KEY_BYTES}", key.len()))),
-            [KEY_FORMAT, kind, ..] => Err(refuse(format!("protection {kind} is not known"))),
-            [format, ..] => Err(refuse(format!("format {format} is not known"))),
-            [] => Err(refuse("it is empty".to_owned())),
+                .map_err(|_| damaged(format!("{} bytes instead of {KEY_BYTES}", key.len()))),
+            [KEY_FORMAT, kind, ..] if is_longer => {
+                Err(newer(format!("protection {kind} is not known")))
+            }
+            [format, ..] if is_longer => Err(newer(format!("format {format} is not known"))),
+            _ => Err(damaged("it has no header".to_owned())),
         }
     }
 
@@ -203,6 +231,24 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0u32, |crc, &byte| (crc >> 8) ^ TABLE[usize::from((crc as u8) ^ byte)])
 }
 
+/// Appends a checksum to the content of a small file that is not encrypted.
+pub(crate) fn with_crc(mut content: Vec<u8>) -> Vec<u8> {
+    content.extend(crc32c(&content).to_le_bytes());
+    content
+}
+
+/// The content that [`with_crc`] was given; `None` if the checksum does not match.
+pub(crate) fn without_crc(bytes: &[u8]) -> Option<&[u8]> {
+    let (content, crc) = bytes.split_last_chunk()?;
+    (crc32c(content) == u32::from_le_bytes(*crc)).then_some(content)
+}
+
+/// Whether a file's head, which ends in its checksum, is that of a newer format. `known` are the bytes behind the magic
+/// that name today's format. If the checksum matches with those in place, the disk has changed them.
+pub(crate) fn is_newer_head(head: &[u8], known: [u8; 2]) -> bool {
+    head[8..10] != known && without_crc(&[&head[..8], &known, &head[10..]].concat()).is_none()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -226,11 +272,24 @@ mod tests {
 
     #[test]
     fn unknown_protection_is_named() {
-        let error = RaftKey::parse(Path::new("k"), &[1, 9, 0]).unwrap_err();
+        let error = RaftKey::parse(Path::new("k"), &[[1, 9]; 30].concat()).unwrap_err();
+        assert!(!error.is_damage());
         assert_eq!(
             error.to_string(),
             "`k` is not a Raft key that this binary can read: protection 9 is not known"
         );
+    }
+
+    #[test]
+    fn a_key_file_that_is_cut_or_has_a_flipped_header_is_damaged() {
+        let file = [&[KEY_FORMAT, KEY_PLAIN][..], &[7; KEY_BYTES]].concat();
+        let is_damaged = |bytes: &[u8]| RaftKey::parse(Path::new("k"), bytes).unwrap_err().is_damage();
+        assert!((0..file.len()).all(|length| is_damaged(&file[..length])));
+        for bit in 0..16 {
+            let mut flipped = file.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(is_damaged(&flipped), "{bit}");
+        }
     }
 
     #[test]

@@ -21,8 +21,7 @@ pub enum LogError {
         #[source]
         err: io::Error,
     },
-    /// Acknowledged entries may be lost, so nothing is repaired here: the node must leave and join again, or its disk
-    /// be restored.
+    /// Acknowledged entries may be lost, so nothing is repaired here: the manager must join as a new member.
     #[error("`{path}` is damaged at byte {offset}: {reason}")]
     Damaged {
         path: PathBuf,
@@ -47,11 +46,20 @@ pub enum LogError {
         err: CodecError,
     },
     /// A file of the log is not there.
-    #[error("segment `{path}` of the log is missing")]
+    #[error("`{path}` is missing")]
     Missing {
         /// The file that should be there.
         path: PathBuf,
     },
+    /// The files that are there can be read, but entries are in none of them.
+    #[error("the log in `{path}` lacks entries up to {index}: its snapshot or a segment is missing")]
+    Incomplete { path: PathBuf, index: u64 },
+    /// Records that were synced are gone from the end of the log.
+    #[error("the log has lost its last records, as `{path}` shows")]
+    Shortened { path: PathBuf },
+    /// A leader has found out that the log has gone back.
+    #[error("the log in `{path}` has lost entries that this manager had acknowledged to the leader")]
+    Forgetful { path: PathBuf },
     /// The entries do not follow each other.
     #[error("the log in `{path}` has entry {found} after entry {last}")]
     Gap {
@@ -71,6 +79,24 @@ pub enum LogError {
 }
 
 impl LogError {
+    /// Whether the disk has lost or changed something. An I/O error may pass, and bytes that match their checksum but are
+    /// not understood come from a newer binary.
+    pub const fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged { .. }
+            | Self::WrongKey { .. }
+            | Self::Missing { .. }
+            | Self::Incomplete { .. }
+            | Self::Shortened { .. }
+            | Self::Forgetful { .. }
+            | Self::Gap { .. } => true,
+            Self::Io { .. }
+            | Self::UnknownFormat { .. }
+            | Self::Undecodable { .. }
+            | Self::State { .. } => false,
+        }
+    }
+
     pub(crate) fn io(verb: &'static str, path: &Path, err: io::Error) -> Self {
         Self::Io { verb, path: path.to_owned(), err }
     }

@@ -16,7 +16,7 @@ use super::segment::SEGMENT_BYTES;
 use super::server::Server;
 use super::slow_syncs::{SlowSyncs, SyncStats};
 use super::state_machine::{Applier, Files, UnreadableLog, decode_commands};
-use super::stop::StopCause;
+use super::stop::{Restart, StopCause};
 use super::types::{Payload, Proposal, TypeConfig};
 use super::writer::WriterHandle;
 use super::{LogError, Raft};
@@ -179,11 +179,12 @@ impl RaftHandle {
             cancel: cancel.clone(),
         };
         drop(executor.spawn(watcher.run()));
+        let own_id = options.raft_id;
         let inner = Inner {
             old_snapshots_kept: Arc::clone(&files.old_kept),
-            server: Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster },
+            server: Server { own_id, raft: raft.clone(), files, contacts, roster, stop: stop.clone() },
             raft,
-            own_id: options.raft_id,
+            own_id,
             own: own_peer(&options),
             timing: options.timing,
             store: options.store,
@@ -244,8 +245,8 @@ impl RaftHandle {
         &self.inner.server.roster
     }
 
-    /// Serves one stream of another member: the methods whose names start with `Raft`, but for `RaftJoin`, which is a
-    /// request to the role manager.
+    /// Serves one stream of another member: the methods whose names start with `Raft`, but for `RaftJoin` and
+    /// `RaftRejoin`, which are requests to the role manager.
     pub async fn handle_rpc(&self, peer: Peer, method: Method, stream: RpcStream) {
         let server = self.inner.server.clone();
         // A caller that gives up this future gives up the stream as well.
@@ -568,9 +569,9 @@ impl RaftHandle {
         self.inner.syncs.stats()
     }
 
-    /// Whether this member has stopped for want of room on its disk, and could start again once there is some.
-    pub fn stopped_without_room(&self) -> bool {
-        self.inner.stop.is_no_room()
+    /// Why this member, which has stopped, is worth starting again. `None` if it runs, or must stay stopped.
+    pub fn restart(&self) -> Option<Restart> {
+        self.inner.stop.restart()
     }
 
     /// Whether a member answers, as far as this one knows.
@@ -675,7 +676,7 @@ async fn open_files(
                 // First, as it deletes unfinished files, and the log needs room.
                 let applier = Applier::open(store, files.clone(), stop)?;
                 let (journal, image) =
-                    Journal::open(disk, &files.directory, &files.key, SEGMENT_BYTES)?;
+                    Journal::open(disk, &files.directory, &files.key, SEGMENT_BYTES, applier.applied())?;
                 Ok((journal, image, applier))
             };
             Ok(open())

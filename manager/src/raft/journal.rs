@@ -7,7 +7,9 @@
 use super::crypt::RaftKey;
 use super::disk::Disk;
 use super::error::LogError;
+use super::progress::{self, Position, ProgressFile};
 use super::segment::{self, SegmentContent, SegmentWriter};
+use super::snapshot;
 use super::types::{Entry, LogId, Vote};
 use super::wire::{Record, WireEntry, log_id_from_wire, log_id_to_wire};
 use shoal_model::codec;
@@ -171,11 +173,14 @@ struct SegmentPreamble {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
+    /// The index that the next entry gets. Only the file `progress` has it.
+    next_index: u64,
 }
 
 impl SegmentPreamble {
     fn of(image: &LogImage) -> Self {
-        Self { vote: image.vote, committed: image.committed, purged: image.purged }
+        let LogImage { vote, committed, purged, .. } = *image;
+        Self { vote, committed, purged, next_index: image.next_index() }
     }
 
     fn record(&self) -> Record {
@@ -190,8 +195,17 @@ impl SegmentPreamble {
         match record {
             Record::Vote(vote) => self.vote = Some((*vote).into()),
             Record::Committed(id) => self.committed = log_id_from_wire(*id),
-            Record::Purge(upto) => self.purged = Some((*upto).into()),
-            Record::State { .. } | Record::Entry(_) | Record::TruncateAfter(_) => {}
+            Record::Purge(upto) => {
+                let upto = LogId::from(*upto);
+                self.purged = Some(upto);
+                self.next_index = self.next_index.max(upto.index + 1);
+            }
+            Record::Entry(entry) => self.next_index = entry.log_id().index + 1,
+            Record::TruncateAfter(last) => {
+                let kept = log_id_from_wire(*last).map_or(0, |id| id.index + 1);
+                self.next_index = self.next_index.min(kept);
+            }
+            Record::State { .. } => {}
         }
     }
 }
@@ -202,6 +216,7 @@ pub(crate) struct Journal {
     directory: PathBuf,
     key: RaftKey,
     writer: SegmentWriter,
+    progress: ProgressFile,
     number: u64,
     /// Size of a segment, unless one frame needs more.
     segment_bytes: u64,
@@ -213,14 +228,19 @@ pub(crate) struct Journal {
 impl Journal {
     /// Reads the log in `directory` and starts a segment. As a file is only written by the process that made it, the new
     /// segment takes the place of a last one that is not half full: many starts leave no more files than one.
+    ///
+    /// `snapshot` is the last entry in the snapshot beside the log. Nothing is written to a log that is damaged.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         directory: &Path,
         key: &RaftKey,
         segment_bytes: u64,
+        snapshot: Option<LogId>,
     ) -> Result<(Self, LogImage), LogError> {
         let read = read_segments(&*disk, directory, key)?;
         let image = LogImage::replay(&read)?;
+        check_complete(&*disk, directory, (&read, &image), snapshot)?;
+        let progress = ProgressFile::open(&*disk, directory);
         let carried = SegmentPreamble::of(&image);
         let (number, first) = match read.last() {
             None => (0, vec![carried.record()]),
@@ -248,11 +268,13 @@ impl Journal {
             directory: directory.to_owned(),
             key: key.clone(),
             writer,
+            progress,
             number,
             segment_bytes,
             carried,
             segments,
         };
+        journal.note_new_segment();
         journal
             .delete_purged()
             .map_err(|err| LogError::io("delete a segment in", directory, err))?;
@@ -273,7 +295,21 @@ impl Journal {
 
     /// Makes everything written durable.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
-        self.writer.sync()
+        self.writer.sync()?;
+        self.note_progress();
+        Ok(())
+    }
+
+    /// Call it only when everything written is durable.
+    fn note_progress(&mut self) {
+        let extent = self.writer.extent();
+        let next_index = self.carried.next_index;
+        self.progress.note(&Position { segment: self.number, extent, next_index });
+    }
+
+    fn note_new_segment(&mut self) {
+        self.note_progress();
+        self.progress.sync();
     }
 
     /// Deletes segments whose entries were all purged. Call it after the purge is durable.
@@ -305,7 +341,51 @@ impl Journal {
         self.writer = writer;
         self.number = number;
         self.segments.insert(number, None);
+        self.note_new_segment();
         Ok(())
+    }
+}
+
+/// Fails unless `directory` has a segment or a snapshot. It is for a member that has run before, since an empty directory
+/// opens as an empty log.
+pub(crate) fn require_log(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+    let names = match disk.list(directory) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(|err| LogError::io("list", directory, err))?,
+    };
+    let is_of_log =
+        |name: &String| name == snapshot::FILE_NAME || segment::parse_file_name(name).is_some();
+    if names.iter().any(is_of_log) {
+        return Ok(());
+    }
+    Err(LogError::Missing { path: directory.to_owned() })
+}
+
+/// Finds the losses that leave every remaining file readable.
+fn check_complete(
+    disk: &dyn Disk,
+    directory: &Path,
+    (segments, image): (&[ReadSegment], &LogImage),
+    snapshot: Option<LogId>,
+) -> Result<(), LogError> {
+    let end = segments.last().map(|last| Position {
+        segment: last.number,
+        extent: last.content.extent,
+        next_index: image.next_index(),
+    });
+    progress::check(disk, directory, end)?;
+    let index = |id: Option<LogId>| id.map(|id| id.index);
+    let covered = index(snapshot);
+    let reached = covered.max(index(image.last_log_id()));
+    let lacking = [
+        index(image.purged).filter(|purged| Some(*purged) > covered),
+        index(image.committed).filter(|committed| Some(*committed) > reached),
+        // Only the snapshot that starts a recovered cluster, which has term 0, comes before the first segment.
+        index(snapshot.filter(|id| segments.is_empty() && id.leader_id.term > 0)),
+    ];
+    match lacking.into_iter().flatten().max() {
+        Some(index) => Err(LogError::Incomplete { path: directory.to_owned(), index }),
+        None => Ok(()),
     }
 }
 

@@ -19,6 +19,7 @@ mod log_store;
 mod members;
 mod network;
 mod options;
+mod progress;
 mod reads;
 mod roster;
 mod runtime;
@@ -37,15 +38,18 @@ mod wire;
 mod writer;
 
 pub use crypt::{KeyError, RaftKey};
+pub(crate) use crypt::{with_crc, without_crc};
 pub(crate) use disk::read_all;
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use envelope::{Envelope, OpenError};
 pub use error::{LogError, StartError};
 pub use handle::RaftHandle;
+pub(crate) use journal::require_log;
 pub use options::{RaftOptions, Timing};
 pub use runtime::{Placement, Priority, RaftRuntime, SetPriority};
 pub(crate) use seed::seed;
 pub use slow_syncs::SyncStats;
+pub use stop::Restart;
 
 /// The handle of the `openraft` library.
 type Raft = openraft::Raft<types::TypeConfig, state_machine::Applier>;

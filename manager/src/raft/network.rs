@@ -58,6 +58,11 @@ impl AddressBook {
         *self.0.lock() = members;
     }
 
+    /// How many members there are.
+    fn count(&self) -> usize {
+        self.0.lock().len()
+    }
+
     /// Where a member is.
     pub(crate) fn get(&self, id: RaftNodeId) -> Option<ManagerPeer> {
         self.0.lock().get(&id).cloned()
@@ -142,6 +147,7 @@ impl PeerClient {
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let request = append_request(&rpc);
+        let sent = Instant::now();
         let mut idle = self.idle.take();
         let timing = self.network.timing;
         let client = &*self;
@@ -162,7 +168,33 @@ impl PeerClient {
         self.network.contacts.answered(self.target);
         // The member ends the stream after a refusal.
         self.idle = stream.filter(|_| result.is_ok());
-        Ok(result)
+        self.screen(result, rpc.vote, sent).await
+    }
+
+    /// Passes on the answer to a request that was `sent` under `vote`, unless it shows that the member's log has gone
+    /// back. Such a member may have forgotten a vote too, so it is told to stop, and counts as unreachable.
+    ///
+    /// One of two members is filled again instead. It could not heal without a quorum, and no other can have been elected
+    /// without this leader's vote.
+    async fn screen(
+        &self,
+        answer: AppendResult<TypeConfig>,
+        vote: Vote,
+        sent: Instant,
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
+        let Network { contacts, book, .. } = &self.network;
+        match &answer {
+            Ok(Some(last)) => contacts.acknowledged(self.target, vote, *last),
+            Err(AppendError::Conflict { log_id, .. })
+                if book.count() > 2 && contacts.has_forgotten(self.target, vote, *log_id, sent) =>
+            {
+                self.unary::<(), ()>(Method::RaftLogLost, &()).await?;
+                tracing::warn!(node_id = %self.made_with.node_id, "a manager has lost entries that it had acknowledged");
+                return Err(unreachable("the member's log has gone back"));
+            }
+            Ok(None) | Err(_) => {}
+        }
+        Ok(answer)
     }
 
     /// Sends one request on `stream`, or on a new one, and returns the answer with that stream.
@@ -363,6 +395,7 @@ where
 /// A request that waits for its answer.
 struct Sent {
     at: Instant,
+    vote: Vote,
     /// The bytes of its commands.
     bytes: usize,
     /// The answers for the requests that were held back before it.
@@ -442,7 +475,7 @@ where
             tokio::select! {
                 biased;
                 reply = receive(&mut self.stream), if deadline.is_some() => {
-                    return self.answered(reply).map(Some);
+                    return self.answered(reply).await.map(Some);
                 }
                 request = next_of(&mut self.input), if self.input.is_some() && may_send => match request {
                     Some(request) => self.take(request).await?,
@@ -486,7 +519,7 @@ where
         request: AppendEntriesRequest<TypeConfig>,
         covered: Vec<Option<LogId>>,
     ) -> Result<(), RpcFailure> {
-        let bytes = command_bytes(&request);
+        let (bytes, vote) = (command_bytes(&request), request.vote);
         let request = append_request(&request);
         let (sender, _) = match &mut self.stream {
             Some(stream) => stream,
@@ -503,17 +536,21 @@ where
             .await
             .map_err(|_| timed_out("sending entries", limit))?
             .map_err(unreachable)?;
-        self.under_way.push_back(Sent { at: Instant::now(), bytes, covered });
+        self.under_way.push_back(Sent { at: Instant::now(), vote, bytes, covered });
         Ok(())
     }
 
-    fn answered(
+    async fn answered(
         &mut self,
         reply: Result<AppendReply, RpcFailure>,
     ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let answered = self.under_way.pop_front();
         self.answered_at = Instant::now();
-        Ok(append_result(reply?)?.map(|matching| {
+        let mut answer = append_result(reply?)?;
+        if let Some(sent) = &answered {
+            answer = self.client.screen(answer, sent.vote, sent.at).await?;
+        }
+        Ok(answer.map(|matching| {
             self.matching.extend(answered.map(|sent| sent.covered).unwrap_or_default());
             self.matching.push_back(matching);
             self.matching.pop_front().flatten()

@@ -103,6 +103,8 @@ impl Timing {
             purge_batch_size: 256,
             max_payload_entries: 1_024,
             enable_pre_vote: Some(true),
+            // The library learns of a log that has gone back only where it may fill it again: see `PeerClient::screen`.
+            allow_log_reversion: Some(true),
             // A restarted leader must be elected again: others may have gone on.
             enable_leader_restore: Some(false),
             broadcast_submitted_on_append: Some(true),

@@ -10,7 +10,7 @@
 //! was acknowledged is in it. Everything else that does not read back is damage, and is never cut off silently. Every
 //! block of a frame ends in sealed bytes, so that one that never reached the disk, and is zeros, is recognisable.
 
-use super::crypt::{FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, random};
+use super::crypt::{FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random};
 use super::disk::{Disk, DiskFile, read_all, remove_unfinished};
 use super::error::LogError;
 use super::wire::Record;
@@ -61,11 +61,21 @@ const fn blocks_up(bytes: usize) -> usize {
     bytes.div_ceil(BLOCK_BYTES) * BLOCK_BYTES
 }
 
+/// How much of one segment file is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// Tells the file from an earlier or later one of the same number.
+    pub(crate) salt: [u8; SALT_BYTES],
+    /// The number of complete frames.
+    pub(crate) frames: u64,
+}
+
 /// A segment that this process made and appends to.
 pub(crate) struct SegmentWriter {
     path: PathBuf,
     file: Box<dyn DiskFile>,
     key: FileKey,
+    salt: [u8; SALT_BYTES],
     size: u64,
     end: u64,
     next_frame: u64,
@@ -105,6 +115,7 @@ impl SegmentWriter {
             path: path.to_owned(),
             file: disk.create(path, size)?,
             key: key.file_key(&salt, PURPOSE),
+            salt,
             size,
             end: BLOCK_BYTES as u64,
             next_frame: 0,
@@ -114,6 +125,10 @@ impl SegmentWriter {
         writer.write(first)?;
         writer.sync()?;
         Ok(writer)
+    }
+
+    pub(crate) const fn extent(&self) -> Extent {
+        Extent { salt: self.salt, frames: self.next_frame }
     }
 
     /// Whether a frame with a body of that many bytes still fits.
@@ -171,6 +186,7 @@ pub(crate) struct SegmentContent {
     pub(crate) torn_at: Option<u64>,
     /// Where the last complete frame is, if there is one.
     pub(crate) last_frame: Option<Range<u64>>,
+    pub(crate) extent: Extent,
 }
 
 /// Reads a segment. Only the last one may end in an incomplete frame.
@@ -185,7 +201,8 @@ pub(crate) fn read(
         .open(path)
         .and_then(|file| read_all(&*file))
         .map_err(|err| LogError::io("read", path, err))?;
-    let file_key = check_head(path, &bytes, number, key)?;
+    let salt = check_head(path, &bytes, number, key)?;
+    let file_key = key.file_key(&salt, PURPOSE);
     let damaged = |offset: usize, reason: &str| LogError::Damaged {
         path: path.to_owned(),
         offset: offset as u64,
@@ -195,7 +212,7 @@ pub(crate) fn read(
     let mut at = BLOCK_BYTES;
     let mut next_frame = 0;
     let mut last_frame = None;
-    loop {
+    let torn_at = loop {
         match inspect(&bytes, at, next_frame) {
             Frame::Complete { body_bytes } => {
                 let end = at + frame_bytes(body_bytes);
@@ -207,11 +224,7 @@ pub(crate) fn read(
                         .and_then(|file| read_all(&*file))
                         .map_err(|err| LogError::io("read", path, err))?;
                     if is_last && is_torn(&again, at, end, next_frame) {
-                        return Ok(SegmentContent {
-                            records,
-                            torn_at: Some(at as u64),
-                            last_frame,
-                        });
+                        break Some(at as u64);
                     }
                     return Err(damaged(at, "a record does not match its checksum"));
                 };
@@ -222,17 +235,16 @@ pub(crate) fn read(
                 at = end;
                 next_frame += 1;
             }
-            Frame::None => {
-                return Ok(SegmentContent { records, torn_at: None, last_frame });
-            }
+            Frame::None => break None,
             Frame::Unreadable
                 if is_last && !later_frame(&bytes, at, next_frame) && has_hole(&bytes, at) =>
             {
-                return Ok(SegmentContent { records, torn_at: Some(at as u64), last_frame });
+                break Some(at as u64);
             }
             Frame::Unreadable => return Err(damaged(at, "a record header is damaged")),
         }
-    }
+    };
+    Ok(SegmentContent { records, torn_at, last_frame, extent: Extent { salt, frames: next_frame } })
 }
 
 /// Overwrites an incomplete last frame with zeros, so that its segment reads as complete from now on.
@@ -270,7 +282,8 @@ pub(crate) fn make_durable(disk: &dyn Disk, path: &Path, frame: Range<u64>) -> i
     file.sync()
 }
 
-fn check_head(path: &Path, bytes: &[u8], number: u64, key: &RaftKey) -> Result<FileKey, LogError> {
+/// Returns the salt.
+fn check_head(path: &Path, bytes: &[u8], number: u64, key: &RaftKey) -> Result<[u8; SALT_BYTES], LogError> {
     let damaged = |reason: &str| LogError::Damaged {
         path: path.to_owned(),
         offset: 0,
@@ -279,7 +292,7 @@ fn check_head(path: &Path, bytes: &[u8], number: u64, key: &RaftKey) -> Result<F
     if bytes.len() < BLOCK_BYTES || &bytes[..8] != HEAD_MAGIC {
         return Err(damaged("it has no log segment header"));
     }
-    if bytes[8] != FORMAT || bytes[9] != CIPHER_AES_256_GCM {
+    if is_newer_head(&bytes[..HEAD_BYTES], [FORMAT, CIPHER_AES_256_GCM]) {
         return Err(LogError::UnknownFormat {
             path: path.to_owned(),
             format: bytes[8],
@@ -302,7 +315,7 @@ fn check_head(path: &Path, bytes: &[u8], number: u64, key: &RaftKey) -> Result<F
     if key_id != key.id() {
         return Err(LogError::WrongKey { path: path.to_owned() });
     }
-    Ok(key.file_key(&salt, PURPOSE))
+    Ok(salt)
 }
 
 enum Frame {

@@ -3,9 +3,12 @@
 use super::Raft;
 use super::contact::Contacts;
 use super::disk::remove_unfinished;
+use super::error::LogError;
+use super::progress;
 use super::roster::Roster;
 use super::snapshot::SnapshotWriter;
 use super::state_machine::{Files, SnapshotFile};
+use super::stop::StopCause;
 use super::types::{SnapshotMeta, TypeConfig, Vote};
 use super::wire::{
     self, AppendReply, AppendRequest, Hello, InvalidMembership, SnapshotMessage, SnapshotReply,
@@ -58,6 +61,7 @@ pub(crate) struct Server {
     pub(crate) files: Files,
     pub(crate) contacts: Contacts,
     pub(crate) roster: Arc<Roster>,
+    pub(crate) stop: StopCause,
 }
 
 impl Server {
@@ -86,8 +90,30 @@ impl Server {
             }
             Method::RaftTransferLeader => self.transfer(&mut sender, &mut receiver).await,
             Method::RaftSnapshot => self.snapshot(&mut sender, &mut receiver).await,
+            Method::RaftLogLost => self.log_lost(&mut sender, &mut receiver).await,
             other => Err(ServeError::Method(other)),
         }
+    }
+
+    /// A member that has forgotten an entry may have forgotten a vote too, so it stops for good.
+    async fn log_lost(
+        &self,
+        sender: &mut RpcSender,
+        receiver: &mut RpcReceiver,
+    ) -> Result<(), ServeError> {
+        let Some(()) = receiver.recv().await? else {
+            return Ok(());
+        };
+        let files = self.files.clone();
+        let note = move || progress::note_loss(&*files.disk, &files.directory);
+        let loss = LogError::Forgetful { path: self.files.directory.clone() };
+        match self.files.executor.heavy(note).await {
+            Ok(()) => self.stop.set_log_lost(loss.to_string()),
+            Err(err) => self.stop.set_failed_write(&format!("{loss}, and a note of that"), &err),
+        }
+        self.raft.shutdown().await.map_err(|err| ServeError::Stopped(err.to_string()))?;
+        sender.send(&()).await?;
+        Ok(sender.finish().await?)
     }
 
     async fn append(

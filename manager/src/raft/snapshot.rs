@@ -7,7 +7,7 @@
 //! Parts are the meta data, then the pages of the state, then an end that counts them: a file that was cut anywhere
 //! does not read as complete.
 
-use super::crypt::{FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, random};
+use super::crypt::{FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random};
 use super::disk::{Disk, DiskFile, read_all, remove_unfinished};
 use super::error::LogError;
 use super::types::SnapshotMeta;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The current snapshot.
-const FILE_NAME: &str = "snapshot";
+pub(crate) const FILE_NAME: &str = "snapshot";
 const MAGIC: &[u8; 8] = b"SHOALSNP";
 const FORMAT: u8 = 1;
 const CIPHER_AES_256_GCM: u8 = 1;
@@ -204,7 +204,7 @@ impl<'a> Parts<'a> {
         if bytes.len() < HEAD_BYTES || &bytes[..8] != MAGIC {
             return Err(damaged("it has no snapshot header"));
         }
-        if bytes[8] != FORMAT || bytes[9] != CIPHER_AES_256_GCM {
+        if is_newer_head(&bytes[..HEAD_BYTES], [FORMAT, CIPHER_AES_256_GCM]) {
             let format = bytes[8];
             let cipher = bytes[9];
             return Err(LogError::UnknownFormat { path: path.to_owned(), format, cipher });

@@ -171,6 +171,11 @@ impl Applier {
         Ok(applier)
     }
 
+    /// The last entry that the store has.
+    pub(crate) const fn applied(&self) -> Option<LogId> {
+        self.applied
+    }
+
     /// Applies entries in a row, up to the first that can't be, and answers to their proposers.
     fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut answers = Vec::with_capacity(entries.len());
@@ -273,10 +278,21 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let path = snapshot::current_path(&self.files.directory);
+        let is_expected = self.files.newest.lock().is_some();
+        let (files, file) = (self.files.clone(), path.clone());
         // The file may be newer than the last one that this adapter saw: a builder runs beside it.
-        let content = self.files.read_elsewhere(path.clone()).await?;
-        Ok(content
-            .map(|content| RaftSnapshot { meta: content.meta, snapshot: SnapshotFile { path } }))
+        let damage = match self.files.executor.heavy(move || Ok(files.read(&file))).await? {
+            Ok(Some(SnapshotContent { meta, .. })) => {
+                return Ok(Some(RaftSnapshot { meta, snapshot: SnapshotFile { path } }));
+            }
+            Ok(None) if !is_expected => return Ok(None),
+            Ok(None) => LogError::Missing { path },
+            Err(err) if err.is_damage() => err,
+            Err(err) => return Err(io::Error::other(chain(&err))),
+        };
+        // A leader reads its snapshot for a member that has no log, so it could not be spared just now.
+        tracing::error!(err = chain(&damage), "writing the snapshot anew; the disk may be failing");
+        self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }
 }
 

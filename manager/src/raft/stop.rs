@@ -10,32 +10,44 @@ pub(crate) struct StopCause(Arc<Mutex<Option<Cause>>>);
 #[derive(Debug)]
 struct Cause {
     reason: String,
-    /// The file system was full, and nothing worse is known: a manager can start again once there is room.
-    no_room: bool,
+    restart: Option<Restart>,
+}
+
+/// Why a manager that has stopped is worth starting again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    /// The file system was full. The manager acknowledged no failed write, and its successful writes are intact.
+    NoRoom,
+    /// The leader has found that the log has gone back. The next start reports that as damage.
+    LogLost,
 }
 
 impl StopCause {
     /// Records the reason.
     pub(crate) fn set(&self, reason: String) {
-        self.insert(reason, false);
+        self.insert(reason, None);
     }
 
     /// Records that writing the files failed with `err`.
     pub(crate) fn set_failed_write(&self, what: &str, err: &std::io::Error) {
         use std::io::ErrorKind;
         let no_room = matches!(err.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-        self.insert(format!("{what} can't be written: {err}"), no_room);
+        self.insert(format!("{what} can't be written: {err}"), no_room.then_some(Restart::NoRoom));
     }
 
-    fn insert(&self, reason: String, no_room: bool) {
+    /// Records that the log lacks entries which this member has acknowledged.
+    pub(crate) fn set_log_lost(&self, reason: String) {
+        self.insert(reason, Some(Restart::LogLost));
+    }
+
+    fn insert(&self, reason: String, restart: Option<Restart>) {
         let mut cause = self.0.lock();
-        cause.get_or_insert(Cause { reason, no_room });
+        cause.get_or_insert(Cause { reason, restart });
     }
 
-    /// Whether there was no room, and nothing worse.
-    pub(crate) fn is_no_room(&self) -> bool {
-        let cause = self.0.lock();
-        cause.as_ref().is_some_and(|cause| cause.no_room)
+    /// `None` while Raft runs, and if it must stay stopped.
+    pub(crate) fn restart(&self) -> Option<Restart> {
+        self.0.lock().as_ref()?.restart
     }
 
     /// The reason, if there is one.

@@ -2,10 +2,12 @@
 //!
 //! Promotion: the requested role is in the node's spec; the node learns it on its session and renews its certificate;
 //! with the new role it asks to join Raft ([`RoleManager::raft_join`]); the leader makes it a learner, then a voter.
-//! Demotion: out of Raft first (a leader hands over before), then the worker's certificate. Every pass reads the store
-//! and the membership again and does the next step for each node: nothing is remembered between passes.
+//! Demotion: out of Raft first (a leader hands over before), then the worker's certificate.
+//! Healing: a manager that has lost its log gets a new Raft id (`rejoin`); its old member is removed, and then the new one
+//! is added as in a promotion. Every pass reads the store and the membership again and does the next step for each node: nothing is remembered between passes.
 
 mod join;
+mod rejoin;
 mod root;
 #[cfg(test)]
 mod tests;
@@ -214,6 +216,10 @@ fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
         return None;
     }
     let raft_id = node.manager.as_ref()?.raft_id;
+    // While the old member counts for the quorum, a new voter would raise the quorum and add nothing to it.
+    if members.iter().any(|member| is_replaced(member, node)) {
+        return None;
+    }
     let peer = as_peer(node, true)?;
     let is_in_place = |member: &Member| {
         member.raft_id == raft_id
@@ -227,7 +233,11 @@ fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
 fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> {
     let wanted =
         |id: NodeId| state.node(id).is_some_and(|node| node.spec.role == NodeRole::Manager);
-    if let Some(member) = members.iter().find(|member| !wanted(member.node_id)) {
+    // A replaced member goes first, because a demotion may be waiting for the quorum that its successor brings.
+    let replaced = members
+        .iter()
+        .find(|member| state.node(member.node_id).is_some_and(|node| is_replaced(member, node)));
+    if let Some(member) = replaced.or_else(|| members.iter().find(|member| !wanted(member.node_id))) {
         let node_id = member.node_id;
         if let Some(reason) = quorum::loss(members, node_id, |id| state.node_name(id)) {
             return Some(Step::Wait { node_id, reason });
@@ -242,6 +252,11 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
         .nodes_in_raft()
         .find(|node| node.spec.role == NodeRole::Worker)
         .map(|node| Step::Forget { node_id: node.id, role: node.role })
+}
+
+/// Whether `member` is one that `node` has given up for a newer Raft id.
+fn is_replaced(member: &Member, node: &Node) -> bool {
+    member.node_id == node.id && node.manager.as_ref().is_some_and(|new| new.raft_id > member.raft_id)
 }
 
 /// Raises the level as far as all nodes and this binary, which supports up to `newest`, allow.

@@ -1,18 +1,21 @@
 //! Which step comes next, from the store and the membership.
 
+use super::rejoin::replacement;
 use super::{RETRY_PERIOD, RoleManager, Step, raise_step, steps};
 use crate::ca_server::new_node;
 use crate::consensus::{Consensus as _, Member, ProposeError};
 use crate::context::Context;
+use crate::rules::Failure;
 use crate::store::{State, Store, role_now};
 use crate::testing::{Applied, CountingIds, LocalConsensus, ManualClock};
-use shoal_model::command::{Command, Object, StoreAction};
+use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::level::{self, BASELINE, HOLD_LABEL};
 use shoal_model::node::{ManagerStatus, NodeDescription, NodeState};
 use shoal_model::{Availability, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
 use shoal_model::{ServiceId, ServiceSpec, testing};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 const ADDR: SocketAddr =
     SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 2377));
@@ -57,7 +60,11 @@ fn members(text: &str) -> Vec<Member> {
 }
 
 fn check(nodes: &str, raft: &str, expected: &str) {
-    let found: Vec<_> = steps(&state(nodes), &members(raft), NodeId::from_bits(1))
+    assert_eq!(next_steps(&state(nodes), &members(raft)), expected, "{nodes} {raft}");
+}
+
+fn next_steps(state: &State, members: &[Member]) -> String {
+    let found: Vec<_> = steps(state, members, NodeId::from_bits(1))
         .iter()
         .map(|step| match step {
             Step::Add { raft_id, .. } => format!("add {raft_id}"),
@@ -69,7 +76,7 @@ fn check(nodes: &str, raft: &str, expected: &str) {
             Step::Rotate(_) => "rotate".to_owned(),
         })
         .collect();
-    assert_eq!(found.join(", "), expected, "{nodes} {raft}");
+    found.join(", ")
 }
 
 #[test]
@@ -86,6 +93,97 @@ fn each_pass_takes_the_next_step() {
     check("MMW", "vvd", "remove 3");
     check("MWW", "vvv", "remove 2");
     check("M", "vv", "remove 2");
+}
+
+/// A cluster whose managers ask for new Raft ids.
+struct Healing {
+    state: State,
+    members: Vec<Member>,
+    now: Timestamp,
+}
+
+impl Healing {
+    fn new(nodes: &str, raft: &str, level: u32) -> Self {
+        let mut it = Self { state: state(nodes), members: members(raft), now: Timestamp(1) };
+        let cluster = shoal_model::Cluster { last_raft_id: 9, ..testing::cluster(Default::default()) };
+        let cluster = StoreAction::Create(Object::Cluster(Box::new(cluster)));
+        assert!(it.apply(vec![cluster, StoreAction::RaiseFeatureLevel(level)]));
+        it
+    }
+
+    fn apply(&mut self, actions: Vec<StoreAction>) -> bool {
+        let command = Command { time: self.now, author: None, actions };
+        let index = self.state.version().0 + 1;
+        matches!(self.state.apply(index, &command).0, Outcome::Applied { .. })
+    }
+
+    fn node(&self, number: u128) -> &Node {
+        self.state.node(NodeId::from_bits(number)).unwrap()
+    }
+
+    fn raft_id(&self, number: u128) -> RaftNodeId {
+        self.node(number).manager.as_ref().unwrap().raft_id
+    }
+
+    fn plan(&self, number: u128, old: RaftNodeId) -> Result<Vec<StoreAction>, Failure> {
+        replacement(&self.state, &self.members, (NodeId::from_bits(number), old), self.now)
+    }
+
+    fn refusal(&self, number: u128) -> String {
+        self.plan(number, self.raft_id(number)).unwrap_err().error.message
+    }
+
+    fn replace(&mut self, number: u128) {
+        assert!(self.apply(self.plan(number, self.raft_id(number)).unwrap()));
+    }
+
+    /// The node's present id becomes a voter in the place of its former one.
+    fn catch_up(&mut self, number: u128) {
+        self.members[number as usize - 1].raft_id = self.raft_id(number);
+    }
+}
+
+#[test]
+fn a_replaced_member_leaves_before_its_successor_joins() {
+    let mut it = Healing::new("MWM", "vvd", level::FEATURE_LEVEL);
+    it.replace(3);
+    assert_eq!(it.plan(3, RaftNodeId(3)), Ok(Vec::new()), "a repeated request changes nothing");
+    assert_eq!(next_steps(&it.state, &it.members), "remove 3");
+    assert_eq!(next_steps(&it.state, &members("vv-")), "add 10, remove 2");
+}
+
+#[test]
+fn one_manager_heals_at_a_time_unless_it_takes_too_long() {
+    let mut it = Healing::new("MMMMM", "vvvdd", level::V0_2);
+    let racing = it.plan(5, RaftNodeId(5)).unwrap();
+    it.replace(4);
+    assert!(!it.apply(racing));
+    assert!(it.refusal(5).contains("gets a new log first"));
+    it.catch_up(4);
+    it.replace(5);
+    assert!(it.refusal(4).contains("gets a new log first"));
+    it.now = Timestamp::from_unix(Duration::from_secs(601));
+    it.replace(4);
+}
+
+#[test]
+fn a_disk_gets_three_new_logs_in_a_day_and_an_id_without_a_vote_does_not_count() {
+    let mut it = Healing::new("MMM", "vvd", level::V0_2);
+    for _ in 0..3 {
+        it.replace(3);
+        it.replace(3);
+        it.catch_up(3);
+    }
+    assert!(it.refusal(3).contains("disk should be replaced"));
+    it.now = Timestamp::from_unix(Duration::from_secs(25 * 3_600));
+    it.replace(3);
+    assert_eq!(it.node(3).logs_replaced_at, [it.now]);
+}
+
+#[test]
+fn no_log_is_replaced_while_an_older_manager_may_lead_or_during_a_demotion() {
+    assert!(Healing::new("MMM", "vvd", BASELINE).refusal(3).contains("needs feature level"));
+    assert!(Healing::new("MMW", "vvd", level::V0_2).refusal(3).contains("being demoted"));
 }
 
 #[tokio::test(start_paused = true)]

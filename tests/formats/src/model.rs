@@ -16,6 +16,7 @@ const MESSAGES: &[Message] = &[
     message::<control::LeaveRequest>("LeaveRequest"),
     message::<control::RaftJoinRequest>("RaftJoinRequest"),
     message::<control::RaftJoinResponse>("RaftJoinResponse"),
+    message::<control::RaftRejoinRequest>("RaftRejoinRequest"),
     message::<control::LogsRequest>("LogsRequest"),
     message::<control::LogLine>("LogLine"),
     message::<session::NodeMessage>("NodeMessage"),

@@ -4,10 +4,11 @@ use crate::raft::journal::{Journal, LogImage};
 use crate::raft::segment::{self, SegmentWriter};
 use crate::raft::types::{Entry, LeaderId, LogId, Payload, Proposal, Vote};
 use crate::raft::wire::Record;
-use crate::raft::{LogError, RaftKey, RealDisk};
+use crate::raft::{Disk as _, LogError, RaftKey, RealDisk, progress};
 use bytes::Bytes;
 use proptest::prelude::*;
 use shoal_model::RaftNodeId;
+use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -60,7 +61,9 @@ fn log_id(term: u64, index: u64) -> LogId {
 
 fn open(dir: &TempDir) -> Result<(Journal, LogImage), LogError> {
     let key = RaftKey::from_bytes([5; 32]);
-    Journal::open(Arc::new(RealDisk), dir.path(), &key, SEGMENT_BYTES)
+    // These logs purge without a snapshot.
+    let snapshot = Some(log_id(0, u64::MAX));
+    Journal::open(Arc::new(RealDisk), dir.path(), &key, SEGMENT_BYTES, snapshot)
 }
 
 impl Log {
@@ -173,7 +176,7 @@ fn many_starts_leave_no_more_files_than_one() {
         log.append(1, 10);
         log.reopen();
     }
-    assert_eq!(std::fs::read_dir(log.dir.path()).unwrap().count(), 1);
+    assert_eq!(RealDisk.list(log.dir.path()).unwrap(), [&segment::file_name(0), progress::FILE_NAME]);
 }
 
 #[test]
@@ -184,6 +187,98 @@ fn missing_segment_is_named() {
     std::fs::remove_file(&second).unwrap();
     let error = open(&log.dir).err();
     assert!(matches!(error, Some(LogError::Missing { path }) if path == second));
+}
+
+/// The files of `log` by their names.
+fn files(log: &Log) -> BTreeMap<String, Vec<u8>> {
+    let names = RealDisk.list(log.dir.path()).unwrap().into_iter();
+    names.map(|name| (name.clone(), std::fs::read(log.dir.path().join(name)).unwrap())).collect()
+}
+
+/// Checks that `log` is refused as damaged and stays untouched, once its file `name` has `content`. Then mends it.
+fn assert_damage(log: &Log, name: &str, content: Option<&[u8]>, what: &str) {
+    let path = log.dir.path().join(name);
+    let sound = std::fs::read(&path).unwrap();
+    match content {
+        Some(content) => std::fs::write(&path, content).unwrap(),
+        None => std::fs::remove_file(&path).unwrap(),
+    }
+    let before = files(log);
+    let error = open(&log.dir).err();
+    assert!(error.as_ref().is_some_and(LogError::is_damage), "{name}, {what}: {error:?}");
+    assert!(files(log) == before, "{name}, {what}: the damaged log was changed");
+    std::fs::write(&path, sound).unwrap();
+}
+
+#[test]
+fn no_segment_loses_anything_unnoticed() {
+    let mut log = Log::new();
+    log.append(36, 100);
+    log.step(&Step::Vote);
+    let mut segments = files(&log);
+    segments.remove(progress::FILE_NAME);
+    assert_eq!(segments.len(), 3);
+    for (name, sound) in &segments {
+        assert_damage(&log, name, None, "removed");
+        let used = sound.iter().rposition(|byte| *byte != 0).unwrap();
+        for at in (0..used).step_by(BLOCK) {
+            assert_damage(&log, name, Some(&sound[..at]), &format!("cut at {at}"));
+            let mut zeroed = sound.clone();
+            zeroed[at..].fill(0);
+            assert_damage(&log, name, Some(&zeroed), &format!("zeros from {at}"));
+        }
+        // Each byte of the head, and some of each frame.
+        for at in (0..84).chain((BLOCK..used).step_by(127)) {
+            let mut flipped = sound.clone();
+            flipped[at] ^= 1 << (at % 8);
+            assert_damage(&log, name, Some(&flipped), &format!("a bit of byte {at}"));
+        }
+    }
+    log.reopen();
+}
+
+#[test]
+fn entries_are_missed_although_the_last_segment_has_none() {
+    let mut log = Log::new();
+    log.append(10, 100);
+    log.reopen();
+    let name = segment::file_name(0);
+    let mut zeroed = files(&log).remove(&name).unwrap();
+    zeroed[5 * BLOCK..].fill(0);
+    assert_damage(&log, &name, Some(&zeroed), "zeros");
+    assert_damage(&log, &name, None, "removed");
+}
+
+#[test]
+fn a_note_of_progress_that_is_old_damaged_or_gone_is_no_damage() {
+    let mut log = Log::new();
+    let path = log.dir.path().join(progress::FILE_NAME);
+    let mut notes = vec![Vec::new(), vec![0x55; 100]];
+    for step in [Step::Append(3, 100), Step::Truncate(2), Step::Reopen, Step::Append(30, 100)] {
+        log.step(&step);
+        notes.push(std::fs::read(&path).unwrap());
+    }
+    log.step(&Step::Truncate(10));
+    for note in notes.iter().rev() {
+        std::fs::write(&path, note).unwrap();
+        log.reopen();
+    }
+    std::fs::remove_file(&path).unwrap();
+    log.reopen();
+    assert_damage(&log, files(&log).keys().rfind(|name| name.starts_with("log-")).unwrap(), None, "removed");
+}
+
+#[test]
+fn a_newer_format_is_no_damage() {
+    let log = Log::new();
+    let path = log.dir.path().join(segment::file_name(0));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[8] = 2;
+    let head = crate::raft::with_crc(bytes[..80].to_vec());
+    bytes[..84].copy_from_slice(&head);
+    std::fs::write(&path, bytes).unwrap();
+    let error = open(&log.dir).err().unwrap();
+    assert!(matches!(error, LogError::UnknownFormat { format: 2, .. }) && !error.is_damage());
 }
 
 proptest! {

@@ -33,6 +33,11 @@ fn overwrite(path: &PathBuf, at: usize, bytes: &[u8]) {
     file.write_all_at(bytes, at as u64).unwrap();
 }
 
+/// Makes the last frame one whose sync has never ended, as far as the log can tell.
+fn forget_progress(cluster: &Cluster) {
+    std::fs::remove_file(cluster.data_dir(1).join(crate::raft::progress::FILE_NAME)).unwrap();
+}
+
 async fn start_error(cluster: &mut Cluster) -> LogError {
     match cluster.start(1).await.unwrap_err() {
         StartError::Log(err) => err,
@@ -48,6 +53,8 @@ async fn torn_last_record_is_cut_off() {
     // The head of the frame came to the disk, most of its body did not.
     let tail = bytes[last + 40..].iter().rposition(|byte| *byte != 0).unwrap() + 1;
     overwrite(&segment, last + 40, &vec![0; tail]);
+    assert!(matches!(start_error(&mut cluster).await, LogError::Shortened { .. }));
+    forget_progress(&cluster);
     cluster.start(1).await.unwrap();
     cluster.has(1, 0..9).await;
     cluster.write(20).await;
@@ -63,6 +70,7 @@ async fn last_record_without_its_first_block_is_cut_off() {
     let bytes = std::fs::read(&segment).unwrap();
     let last = *frames(&bytes).last().unwrap();
     overwrite(&segment, last, &[0; BLOCK]);
+    forget_progress(&cluster);
     cluster.start(1).await.unwrap();
     cluster.has(1, 0..9).await;
 }
@@ -112,7 +120,7 @@ async fn wrong_key_is_told_from_damage() {
     let (cluster, segment) = stopped().await;
     let key = RaftKey::from_bytes([99; 32]);
     let disk = std::sync::Arc::new(crate::raft::RealDisk);
-    let opened = crate::raft::journal::Journal::open(disk, &cluster.data_dir(1), &key, 1 << 20);
+    let opened = crate::raft::journal::Journal::open(disk, &cluster.data_dir(1), &key, 1 << 20, None);
     let error = opened.err().unwrap();
     assert!(matches!(error, LogError::WrongKey { .. }), "{error}");
     drop(segment);

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod cluster_tests;
+mod damage_tests;
 mod disk_fault;
 mod format_tests;
 mod full_disk_tests;

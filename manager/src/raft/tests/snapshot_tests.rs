@@ -6,7 +6,7 @@ use crate::raft::options::LOG_BYTES_BEFORE_SNAPSHOT;
 use crate::raft::{LogError, StartError};
 use shoal_model::RaftNodeId;
 
-async fn snapshot_and_purge(cluster: &Cluster, id: u64) {
+pub(super) async fn snapshot_and_purge(cluster: &Cluster, id: u64) {
     let handle = cluster.handle(id);
     let applied = handle.metrics().last_applied.unwrap();
     handle.take_snapshot().await.unwrap();

@@ -7,8 +7,8 @@
 use super::error::LifecycleError;
 use super::keys::Keys;
 use super::record::{NodeRecord, agent_folder};
-use shoal_manager::manager::{RecordError, forget};
-use shoal_manager::raft::Disk;
+use shoal_manager::manager::{RecordError, forget, has_member};
+use shoal_manager::raft::{Disk, KeyError, RaftKey};
 use shoal_transport::files::IdentityFiles;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,6 +48,15 @@ impl NodeFiles {
     /// Whether a node that is in no cluster still has a record or assignments of one.
     pub(super) fn has_leftovers(&self) -> bool {
         !matches!(NodeRecord::load(&self.root), Ok(None)) || self.agent_folder().exists()
+    }
+
+    /// The key for the manager's start. While there is a log, a lost key is damage, and is not replaced.
+    pub(super) fn raft_key(&self) -> Result<RaftKey, KeyError> {
+        if has_member(&*self.raft_disk, &self.raft_folder()) {
+            self.keys.raft()
+        } else {
+            self.keys.raft_for_new_log()
+        }
     }
 
     /// Deletes the node's place in Raft and its log. No manager may be running.

@@ -74,9 +74,15 @@ impl Keys {
         self.held().settled.as_ref()?.0.clone()
     }
 
-    /// Raft's key. It is made if there is none.
+    /// The key of the log that this node has.
     pub(super) fn raft(&self) -> Result<RaftKey, KeyError> {
         self.raft_of(&self.held())
+    }
+
+    /// The key for a new log. It is made if there is none, or if its file is damaged.
+    pub(super) fn raft_for_new_log(&self) -> Result<RaftKey, KeyError> {
+        let load = || RaftKey::load_or_create(&*self.raft_disk, &self.raft_path());
+        self.held().raft.clone().map_or_else(load, Ok)
     }
 
     /// Reads the sealed keys into memory.
@@ -155,7 +161,7 @@ impl Keys {
     }
 
     fn raft_of(&self, held: &Held) -> Result<RaftKey, KeyError> {
-        let load = || RaftKey::load_or_create(&*self.raft_disk, &self.raft_path());
+        let load = || RaftKey::load(&*self.raft_disk, &self.raft_path());
         held.raft.clone().map_or_else(load, Ok)
     }
 

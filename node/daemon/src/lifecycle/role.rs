@@ -1,12 +1,12 @@
-//! Starts and stops the manager according to the role in the certificate.
+//! Starts and stops the manager according to the role in the certificate, and gets it a new log if its own is damaged.
 
 use super::autolock;
 use super::context::Context;
 use super::state::{Member, Role};
 use crate::machine::Ports;
 use shoal_backoff::Backoff;
-use shoal_manager::manager::ManagerError;
-use shoal_manager::raft::Timing;
+use shoal_manager::manager::{ManagerError, Newcomer, RaftJoinError};
+use shoal_manager::raft::{Restart, Timing};
 use shoal_manager::{Manager, ManagerHandle, ManagerOptions, Start};
 use shoal_model::error::chain;
 use shoal_model::session::ManagerPeer;
@@ -19,6 +19,12 @@ use std::time::Duration;
 const MANAGER_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The longest wait between two attempts to start the manager.
 const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
+
+const WITH_QUORUM: &str = "it gets a new log by itself if the other managers have a quorum; if they \
+     can't have one, run `shoal init --force-new-cluster` on a manager with a sound log, or, if there \
+     is none, `shoal swarm restore` here";
+const BY_HAND: &str = "if other managers remain, run `shoal node demote` and `shoal node promote` for \
+     this node on one of them to give it a new log";
 
 pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) {
     let mut changes = member.ports.identity().subscribe();
@@ -51,9 +57,12 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
             () = tokio::time::sleep(backoff.pause_after(retries + 1)), if failed => retries += 1,
             () = node.role_turn_wanted.notified() => {}
             () = autolock::follow(&node, manager.as_ref()) => {}
-            reason = has_no_room(manager.as_ref()) => {
-                tracing::error!(%reason, "the manager has stopped; it will restart once disk space is available");
-                let text = format!("{reason}; it will restart once disk space is available");
+            (restart, reason) = stopped_for_restart(manager.as_ref()) => {
+                let text = match restart {
+                    Restart::NoRoom => format!("{reason}; it will restart once disk space is available"),
+                    Restart::LogLost => reason,
+                };
+                tracing::error!(reason = %text, "the manager has stopped");
                 stop_manager(&node, Role::FailedManager(text)).await;
             }
             () = has_another_place(manager.as_ref(), &member) => {
@@ -71,15 +80,45 @@ async fn promote(node: &Context, member: &Member) {
     if managers.is_empty() {
         managers = others(&member.seeds, node_id);
     }
-    let start = Start::Join(managers);
-    match start_manager(node, &*member.ports, node_id, member.advertise, start).await {
-        Ok(()) => tracing::info!(%node_id, "this node is a manager now"),
-        Err(err) => {
-            let text = explain(&err);
+    let start = || {
+        let start = Start::Join(managers.clone());
+        start_manager(node, &*member.ports, node_id, member.advertise, start)
+    };
+    let failure = match start().await {
+        Err(damage) if damage.is_damage() => match give_up_log(node, member, &managers).await {
+            Ok(()) => {
+                tracing::error!(err = %chain(&damage), "the manager's log was damaged; getting a new one");
+                start().await.err().map(|err| explain(&err))
+            }
+            Err(obstacle) => {
+                Some(format!("{}; {} ({})", chain(&damage), way_out(&obstacle), chain(&obstacle)))
+            }
+        },
+        started => started.err().map(|err| explain(&err)),
+    };
+    match failure {
+        None => tracing::info!(%node_id, "this node is a manager now"),
+        Some(text) => {
             tracing::error!(err = %text, "the manager did not start; retrying");
             node.state.set_role(Role::FailedManager(text));
         }
     }
+}
+
+async fn give_up_log(
+    node: &Context,
+    member: &Member,
+    managers: &[ManagerPeer],
+) -> Result<(), RaftJoinError> {
+    let (disk, connector) = (node.machine.raft_disk(), member.ports.control());
+    let newcomer = Newcomer {
+        disk: &*disk,
+        data_dir: &node.files.raft_folder(),
+        node_id: member.node_id,
+        connector: &*connector,
+        managers,
+    };
+    newcomer.give_up_log().await
 }
 
 /// Stops the manager and deletes its Raft log. Returns whether the log is gone.
@@ -102,7 +141,7 @@ pub(super) async fn start_manager(
 ) -> Result<(), ManagerError> {
     let manager = Manager::start(ManagerOptions {
         data_dir: node.files.raft_folder(),
-        key: node.files.keys.raft().map_err(ManagerError::Key)?,
+        key: node.files.raft_key().map_err(ManagerError::Key)?,
         node_id,
         advertise,
         start,
@@ -131,17 +170,28 @@ pub(super) async fn stop_manager(node: &Context, next: Role) {
 
 /// The failure and its remedy.
 pub(super) fn explain(err: &ManagerError) -> String {
-    format!(
-        "{}; if other managers remain, run `shoal node demote` and `shoal node promote` for this \
-         node on one of them to give it a new log",
-        chain(err)
-    )
+    let remedy = match err {
+        ManagerError::Place(obstacle) => way_out(obstacle),
+        _ if err.is_damage() => WITH_QUORUM,
+        _ => BY_HAND,
+    };
+    format!("{}; {remedy}", chain(err))
 }
 
-/// Ends when this node's manager has stopped because its disk is full.
-async fn has_no_room(manager: Option<&ManagerHandle>) -> String {
+/// What the user can do for a manager that has not got a new log.
+const fn way_out(obstacle: &RaftJoinError) -> &'static str {
+    match obstacle {
+        RaftJoinError::NobodyKnown | RaftJoinError::TimedOut { .. } => WITH_QUORUM,
+        RaftJoinError::Refused { .. }
+        | RaftJoinError::Answer(_)
+        | RaftJoinError::OldCluster { .. }
+        | RaftJoinError::Record(_) => BY_HAND,
+    }
+}
+
+async fn stopped_for_restart(manager: Option<&ManagerHandle>) -> (Restart, String) {
     match manager {
-        Some(manager) => manager.stopped_without_room().await,
+        Some(manager) => manager.stopped_for_restart().await,
         None => std::future::pending().await,
     }
 }

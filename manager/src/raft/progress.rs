@@ -1,0 +1,115 @@
+//! Two files beside the segments that reveal a log which has lost its end.
+//!
+//! A log whose last frames are zeros, or whose last segment is gone, looks like one that never had them. So the writer
+//! notes its position in `progress` after each sync. That file is synced only when a segment begins: after a power cut it
+//! may lag behind the log, but it is never ahead of it. Without the file, or with a damaged one, the log is taken as it is.
+//!
+//! If `progress` has gone back together with the log, only a leader can tell. Its word is kept as the empty file `lost`.
+//!
+//! ```text
+//! progress:  segment number u64 | frames u64 | next index u64 | the segment's salt 32 | crc u32
+//! ```
+
+use super::crypt::{SALT_BYTES, with_crc, without_crc};
+use super::disk::{Disk, DiskFile, read_all};
+use super::error::LogError;
+use super::segment::{self, Extent};
+use std::io;
+use std::path::Path;
+
+pub(crate) const FILE_NAME: &str = "progress";
+const LOST_NAME: &str = "lost";
+
+/// How far the log has been synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// The number of the last segment.
+    pub(crate) segment: u64,
+    pub(crate) extent: Extent,
+    /// The index that the next entry gets.
+    pub(crate) next_index: u64,
+}
+
+impl Position {
+    fn encode(&self) -> Vec<u8> {
+        let words = [self.segment, self.extent.frames, self.next_index].map(u64::to_le_bytes);
+        with_crc([words.as_flattened(), &self.extent.salt].concat())
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (segment, rest) = without_crc(bytes)?.split_first_chunk()?;
+        let (frames, rest) = rest.split_first_chunk()?;
+        let (next_index, rest) = rest.split_first_chunk()?;
+        let salt: [u8; SALT_BYTES] = rest.try_into().ok()?;
+        Some(Self {
+            segment: u64::from_le_bytes(*segment),
+            extent: Extent { salt, frames: u64::from_le_bytes(*frames) },
+            next_index: u64::from_le_bytes(*next_index),
+        })
+    }
+}
+
+/// Fails if the log in `directory`, which was read up to `found`, is known to have gone further.
+pub(crate) fn check(
+    disk: &dyn Disk,
+    directory: &Path,
+    found: Option<Position>,
+) -> Result<(), LogError> {
+    if disk.open(&directory.join(LOST_NAME)).is_ok() {
+        return Err(LogError::Forgetful { path: directory.to_owned() });
+    }
+    let path = directory.join(FILE_NAME);
+    let bytes = disk.open(&path).and_then(|file| read_all(&*file));
+    let Some(noted) = bytes.ok().and_then(|bytes| Position::decode(&bytes)) else {
+        return Ok(());
+    };
+    let Some(found) = found.filter(|found| found.segment >= noted.segment) else {
+        return Err(LogError::Missing { path: directory.join(segment::file_name(noted.segment)) });
+    };
+    // A start may rewrite the last segment with a new salt and fewer frames. Later frames may drop entries.
+    let is_short = found.extent.salt == noted.extent.salt
+        && (found.extent.frames, found.next_index) < (noted.extent.frames, noted.next_index);
+    if is_short { Err(LogError::Shortened { path }) } else { Ok(()) }
+}
+
+/// Records that a leader misses an entry which this member has acknowledged. The log never opens again.
+pub(crate) fn note_loss(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    disk.create(&directory.join(LOST_NAME), 0)?;
+    disk.sync_dir(directory)
+}
+
+/// The writing end of `progress`. An old position is still true, so the log goes on if this file fails.
+pub(crate) struct ProgressFile(Option<Box<dyn DiskFile>>);
+
+impl ProgressFile {
+    /// Opens the file, or creates it. Its name is durable after the next sync of the directory.
+    pub(crate) fn open(disk: &dyn Disk, directory: &Path) -> Self {
+        let path = directory.join(FILE_NAME);
+        let is_sound = |file: &dyn DiskFile| {
+            read_all(file).is_ok_and(|bytes| Position::decode(&bytes).is_some())
+        };
+        let sound = disk.open(&path).ok().filter(|file| is_sound(&**file));
+        Self(sound.map_or_else(|| disk.create(&path, 0), Ok).inspect_err(warn).ok())
+    }
+
+    /// Notes a position up to which the log is durable.
+    pub(crate) fn note(&mut self, position: &Position) {
+        self.attempt(|file| file.write_at(0, &position.encode()));
+    }
+
+    pub(crate) fn sync(&mut self) {
+        self.attempt(|file| file.sync());
+    }
+
+    fn attempt(&mut self, work: impl FnOnce(&mut dyn DiskFile) -> io::Result<()>) {
+        if let Some(file) = &mut self.0
+            && work(&mut **file).inspect_err(warn).is_err()
+        {
+            self.0 = None;
+        }
+    }
+}
+
+fn warn(err: &io::Error) {
+    tracing::warn!(%err, "the progress of the Raft log is not noted until the next start");
+}
