@@ -1,5 +1,6 @@
 //! Properties that must hold: at every instant, whenever a store changes, and in the end.
 
+use crate::damage;
 use crate::engine::Ending;
 use crate::entrance;
 use crate::rebalancing::{self, MoveWatch};
@@ -217,6 +218,7 @@ impl Watch {
             self.stacks.look(world, &state);
             self.volumes.look_at_store(world, &state, now);
             self.moves.look(world, &state);
+            damage::check(world, &state);
         }
         self.note_unwanted(&state, now);
         let trace = world.trace();
@@ -312,6 +314,9 @@ pub fn unwell(world: &World) -> Vec<String> {
         return unwell;
     };
     unwell.extend(unsettled_members(world, state));
+    if damage::settled_voters(world).is_none() {
+        unwell.push("Raft's voters are not the managers in the store".to_owned());
+    }
     unwell.extend(lost_writes(world, state));
     for service in state.services() {
         let tasks: Vec<&Arc<Task>> = state.tasks_by_service(service.id).collect();

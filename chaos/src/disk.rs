@@ -117,6 +117,43 @@ impl MemoryDisk {
         self.lock().fail_syncs = 0;
     }
 
+    /// Changes a file on the device, after everything that was written has reached it.
+    pub(crate) fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut files = self.write_back();
+        let id = files.names.get(path).copied();
+        if let Some(content) = id.and_then(|id| files.contents.get_mut(&id)) {
+            change(&mut content.bytes);
+            content.sync();
+        }
+    }
+
+    /// Removes a file or a folder from the device, after everything that was written has reached it.
+    pub(crate) fn lose(&self, path: &Path) {
+        let mut files = self.write_back();
+        files.names.retain(|name, _| !name.starts_with(path));
+        files.synced_names = files.names.clone();
+    }
+
+    fn write_back(&self) -> MutexGuard<'_, Files> {
+        let mut files = self.lock();
+        files.synced_names = files.names.clone();
+        for content in files.contents.values_mut() {
+            content.lost.clear();
+            content.sync();
+        }
+        files
+    }
+
+    /// The files and folders in a folder, sorted. A folder exists while there is a file below it.
+    pub(crate) fn names_in(&self, path: &Path) -> Vec<String> {
+        let files = self.lock();
+        let below = files.names.keys().filter_map(|name| name.strip_prefix(path).ok());
+        let mut names: Vec<_> =
+            below.filter_map(|rest| Some(rest.iter().next()?.to_str()?.to_owned())).collect();
+        names.dedup();
+        names
+    }
+
     fn file(&self, id: u64) -> Box<dyn DiskFile> {
         Box::new(MemoryFile { files: Arc::clone(&self.files), id })
     }
@@ -150,9 +187,19 @@ impl Disk for MemoryDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut files = self.lock();
-        let id = files.names.remove(from).ok_or_else(missing)?;
-        files.names.insert(to.to_owned(), id);
-        Ok(())
+        if let Some(id) = files.names.remove(from) {
+            files.names.insert(to.to_owned(), id);
+            return Ok(());
+        }
+        // A folder. Its new name is durable at once.
+        let moved = files.names.iter().filter_map(|(name, id)| Some((to.join(name.strip_prefix(from).ok()?), *id)));
+        let moved: Vec<_> = moved.collect();
+        let Files { names, synced_names, .. } = &mut *files;
+        for all in [names, synced_names] {
+            all.retain(|name, _| !name.starts_with(from) && !name.starts_with(to));
+            all.extend(moved.iter().cloned());
+        }
+        if moved.is_empty() { Err(missing()) } else { Ok(()) }
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -161,9 +208,7 @@ impl Disk for MemoryDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let files = self.lock();
-        let names = files.names.keys().filter(|name| name.parent() == Some(path));
-        Ok(names.filter_map(|name| Some(name.file_name()?.to_str()?.to_owned())).collect())
+        Ok(self.names_in(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

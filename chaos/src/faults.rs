@@ -1,5 +1,6 @@
 //! The injected faults, by seed.
 
+use crate::damage;
 use crate::world::{CANDIDATES, CERTIFICATE_LIFE, CLIENT, LEAVER, NODES, Outage, World, host};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -20,6 +21,8 @@ pub(crate) struct Faults {
     /// Nodes whose daemon ends in order to be started again.
     restarting: BTreeSet<u64>,
     outages: BTreeSet<Outage>,
+    /// A log is to be damaged as soon as the quorum can do without it.
+    is_damage_due: bool,
 }
 
 impl Faults {
@@ -30,6 +33,7 @@ impl Faults {
             off: BTreeSet::new(),
             restarting: BTreeSet::new(),
             outages: BTreeSet::new(),
+            is_damage_due: false,
         }
     }
 
@@ -101,6 +105,26 @@ impl Faults {
         let node = self.random.random_range(CANDIDATES + 1..LEAVER);
         self.note(format_args!("node{node} is to serve routes"));
         self.world.want_label(node, INGRESS_LABEL);
+    }
+
+    /// The log of a manager is damaged, now or later.
+    pub(crate) fn damage_log(&mut self) {
+        self.is_damage_due = true;
+    }
+
+    /// Carries out [`Self::damage_log`] if its time has come. The daemon is killed for it, and starts again at once.
+    pub(crate) fn follow_damage(&mut self, sim: &mut Sim<'_>) {
+        if !self.is_damage_due {
+            return;
+        }
+        let voters = damage::settled_voters(&self.world).unwrap_or_default();
+        let Some(&victim) = voters.choose(&mut self.random) else { return };
+        self.is_damage_due = false;
+        self.kill_daemon(sim, victim.number);
+        let what = damage::inflict(&self.world, victim, &mut self.random);
+        self.note(format_args!("the log of node{} has {what}", victim.number));
+        self.world.with_plan(|plan| plan.damaged = Some((victim.number, victim.raft_id)));
+        self.start(sim, victim.number);
     }
 
     /// Begins and ends the outages that users ask for.

@@ -13,13 +13,15 @@
 //! * [`Milestone`]: what every run must reach.
 //!
 //! `client` changes services and their routes, and `operator` changes nodes. `stacks`, `rebalancing`, `entrance` and `volumes` each
-//! have the users and the checks for their part, and `routes` checks what the ingress nodes know.
+//! have the users and the checks for their part, and `routes` checks what the ingress nodes know. `damage` damages a manager's
+//! log, and checks that it is replaced.
 #![forbid(unsafe_code)]
 
 mod api;
 pub mod checks;
 mod client;
 mod clock;
+mod damage;
 mod disk;
 mod engine;
 mod entrance;

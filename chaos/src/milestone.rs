@@ -26,11 +26,13 @@ pub enum Milestone {
     TaskRebalanced,
     /// A node that was asked to leave has told load balancers so.
     IngressNodeLeft,
+    /// A manager whose log was damaged has got a new Raft id.
+    LogReplaced,
 }
 
 impl Milestone {
     /// Every milestone.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::StackDeployed,
         Self::StackChanged,
         Self::StackPruned,
@@ -45,5 +47,6 @@ impl Milestone {
         Self::RouteServed,
         Self::TaskRebalanced,
         Self::IngressNodeLeft,
+        Self::LogReplaced,
     ];
 }

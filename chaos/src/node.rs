@@ -1,5 +1,6 @@
 //! The daemon on a simulated machine, and the administrator who runs `init`, `join`, `unlock` and `leave` there.
 
+use crate::damage;
 use crate::disk::INJECTED;
 use crate::machine::SimulatedMachine;
 use crate::network::addr;
@@ -88,6 +89,7 @@ async fn administer(world: &World, number: u64, daemon: &Lifecycle, founding: fn
         }
         // With a sound disk, only the request for a place in Raft can fail.
         if let Some(why) = local.manager_fault
+            && !damage::is_victim(world, number)
             && !why.contains(INJECTED)
             && !why.contains("failed to join the managers' Raft group")
         {

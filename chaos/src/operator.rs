@@ -1,5 +1,6 @@
 //! The cluster's administrator: promotes, demotes, labels and removes nodes until the store matches the plan.
 
+use crate::damage;
 use crate::network::{SimulatedLink, addr};
 use crate::world::{CANDIDATES, NODES, World};
 use shoal_model::control::request::{RemoveNode, UpdateNode};
@@ -47,7 +48,8 @@ fn next_request(world: &World) -> Option<ControlRequest> {
     let labelling = (1..=NODES).find_map(label);
     labelling
         .or_else(|| change_to(NodeRole::Manager))
-        .or_else(|| change_to(NodeRole::Worker))
+        // The leader may still take a damaged manager for reachable, and let the quorum go.
+        .or_else(|| change_to(NodeRole::Worker).filter(|_| !damage::is_unhealed(world, &state)))
         .or_else(|| {
             let mut leaving = world.with_plan(|plan| plan.leaving.clone()).into_iter();
             let id =

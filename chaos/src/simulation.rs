@@ -17,12 +17,13 @@ const QUIET: Duration = Duration::from_secs(5);
 /// Faults before the healing, besides the [`CHANGES`].
 const FAULTS: usize = 36;
 /// Every run makes these changes, each at the time of a random fault.
-const CHANGES: [fn(&mut Faults); 5] = [
+const CHANGES: [fn(&mut Faults); 6] = [
     Faults::swap_roles,
     Faults::swap_roles,
     Faults::replace_worker,
     Faults::age_certificates,
     Faults::add_ingress_node,
+    Faults::damage_log,
 ];
 /// Milliseconds between two faults.
 const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 50..2_000;
@@ -85,6 +86,7 @@ impl Run<'_> {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
             self.faults.follow_outages(&mut self.sim);
+            self.faults.follow_damage(&mut self.sim);
             if let Err(err) = self.sim.step() {
                 return self.fail(vec![err.to_string()]);
             }

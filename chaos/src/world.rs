@@ -10,7 +10,7 @@ use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::Leadership;
 use shoal_manager::store::State;
 use shoal_model::cluster::UnlockKey;
-use shoal_model::{Labels, NodeId, NodeRole, ServiceId};
+use shoal_model::{Labels, NodeId, NodeRole, RaftNodeId, ServiceId};
 use shoal_transport::{Identity, IdentityHandle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -64,6 +64,8 @@ pub(crate) enum Outage {
 pub(crate) struct Plan {
     /// The candidate that was last chosen to be a worker.
     pub(crate) demoted: Option<u64>,
+    /// The member whose log was damaged: its node, and the Raft id that it had.
+    pub(crate) damaged: Option<(u64, RaftNodeId)>,
     /// Nodes that must leave, and then be removed from the store.
     pub(crate) leaving: BTreeSet<NodeId>,
     /// Certificates that were due for renewal when their daemon started.
@@ -272,6 +274,11 @@ impl World {
 
     pub(crate) fn leadership(&self, number: u64) -> Option<Leadership> {
         Some(self.manager(number)?.consensus().leadership().borrow().clone())
+    }
+
+    /// The members of Raft according to a node's manager. None if that does not run.
+    pub(crate) fn members(&self, number: u64) -> Vec<shoal_manager::consensus::Member> {
+        self.manager(number).map(|manager| manager.consensus().members()).unwrap_or_default()
     }
 
     /// The current content of a running manager's store.
