@@ -77,7 +77,9 @@ pub(crate) fn settled_voters(world: &World) -> Option<Vec<Victim>> {
     let agrees = |voter: &Victim| {
         let members = world.members(voter.number);
         members.len() == voters.len()
-            && voters.iter().all(|it| members.iter().any(|one| one.voter && one.raft_id == it.raft_id))
+            && voters
+                .iter()
+                .all(|it| members.iter().any(|one| one.voter && one.raft_id == it.raft_id))
     };
     voters.iter().all(agrees).then_some(voters)
 }

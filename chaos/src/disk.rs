@@ -192,7 +192,10 @@ impl Disk for MemoryDisk {
             return Ok(());
         }
         // A folder. Its new name is durable at once.
-        let moved = files.names.iter().filter_map(|(name, id)| Some((to.join(name.strip_prefix(from).ok()?), *id)));
+        let moved = files
+            .names
+            .iter()
+            .filter_map(|(name, id)| Some((to.join(name.strip_prefix(from).ok()?), *id)));
         let moved: Vec<_> = moved.collect();
         let Files { names, synced_names, .. } = &mut *files;
         for all in [names, synced_names] {

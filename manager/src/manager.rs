@@ -37,7 +37,8 @@ use crate::dispatcher::Dispatcher;
 use crate::images::Tracker;
 use crate::loops;
 use crate::raft::{
-    Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, Restart, StartError, Timing, require_log,
+    Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, Restart, StartError, Timing,
+    require_log,
 };
 use crate::role_manager::RoleManager;
 use crate::rules::IdSource;
@@ -216,7 +217,9 @@ async fn new_place(
 ) -> Result<RaftNodeId, RaftJoinError> {
     let (disk, connector) = (&*options.disk, &*options.connector);
     let (data_dir, node_id) = (options.data_dir.as_path(), options.node_id);
-    Newcomer { disk, data_dir, node_id, connector, managers }.prepare(place::PLACE_WAIT_MAX).await?;
+    Newcomer { disk, data_dir, node_id, connector, managers }
+        .prepare(place::PLACE_WAIT_MAX)
+        .await?;
     ticks.save(ticks::ask(connector, managers).await.unwrap_or_default());
     place::ask(connector, managers, options.advertise, place::PLACE_WAIT_MAX).await
 }

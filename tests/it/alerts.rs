@@ -15,6 +15,11 @@ fn root_a_manager_without_a_leader_alerts_by_itself_and_the_heartbeat_stops() {
 }
 
 #[test]
+fn root_alerts_tell_of_a_manager_with_a_damaged_log() {
+    story(3, "worker1 damaged_log");
+}
+
+#[test]
 fn root_alerts_tell_of_a_lost_node_and_a_broken_mesh() {
     story(1, "manager1 nodes");
 }

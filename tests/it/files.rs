@@ -20,13 +20,6 @@ async fn stop(test: &mut TestCluster, host: &str) {
     host.stop_daemon().await.unwrap();
 }
 
-fn truncate(path: &Path) {
-    let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
-    let len = file.metadata().unwrap().len();
-    assert!(len > 1, "{}", path.display());
-    file.set_len(len / 2).unwrap();
-}
-
 /// Files below a manager's own directory whose names begin so.
 pub(crate) fn raft_files(test: &TestCluster, host: &str, prefix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -60,100 +53,6 @@ fn overwrite(path: &Path, at: u64, bytes: &[u8]) {
     file.write_all(bytes).unwrap();
 }
 
-async fn manager_status(test: &TestCluster, on: &str, host: &str) -> String {
-    let line = "node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}";
-    let shown = test.try_shoal(on, line).await.unwrap_or_default();
-    let row = shown.lines().find(|row| row.starts_with(host));
-    row.unwrap_or_default().to_owned()
-}
-
-/// Damages what a stopped follower has; it must name `file`, go on as a node, and be healed by the way out.
-async fn manager_is_damaged_and_healed(
-    test: &mut TestCluster,
-    file: &str,
-    damage: impl FnOnce(&TestCluster, &str),
-) {
-    let hurt = test.follower().await;
-    let leader = test.leader("manager1").await;
-    let before = test.shoal(&hurt, "ps -q --no-trunc").await;
-    stop(test, &hurt).await;
-    damage(test, &hurt);
-    test.cluster_mut().restart_daemon(&hurt).await.unwrap();
-    // The others take writes, and see the node's tasks run on.
-    test.shoal(&leader, "svc create -d --name meanwhile --replicas 0 busybox").await;
-    eventually("the node is there, its manager is not", async || {
-        let row = manager_status(test, &leader, &hurt).await;
-        if row.contains(":Ready:Unreachable") { Ok(()) } else { Err(row) }
-    })
-    .await;
-    assert_eq!(test.shoal(&hurt, "ps -q --no-trunc").await, before);
-    // The others may count on the node's tasks before it is back.
-    eventually("the node names what is damaged", async || {
-        let info = test.shoal(&hurt, "info --format {{.Swarm.Error}}").await;
-        if info.contains(file) { Ok(()) } else { Err(info) }
-    })
-    .await;
-    let refusal = test.refused(&hurt, "svc ls").await;
-    for words in ["is not running", file, "node demote", "node promote"] {
-        assert!(refusal.contains(words), "`{words}` is missing in: {refusal}");
-    }
-
-    test.shoal(&leader, &format!("node demote {hurt}")).await;
-    eventually("it is a worker", async || {
-        let row = manager_status(test, &leader, &hurt).await;
-        if row.ends_with(":Ready:") { Ok(()) } else { Err(row) }
-    })
-    .await;
-    test.shoal(&leader, &format!("node promote {hurt}")).await;
-    eventually("it is a manager again", async || {
-        let row = manager_status(test, &leader, &hurt).await;
-        let shown = test.try_shoal(&hurt, "svc ls --format {{.Name}}").await;
-        match shown {
-            Ok(text) if row.ends_with(":Ready:Reachable") && text.contains("meanwhile") => Ok(()),
-            other => Err(format!("{row} {other:?}")),
-        }
-    })
-    .await;
-    test.shoal(&leader, "svc rm meanwhile").await;
-    assert_eq!(test.shoal(&hurt, "ps -q --no-trunc").await, before);
-}
-
-#[test]
-fn root_manager_with_a_damaged_log_or_snapshot_stays_a_node_and_gets_a_new_log() {
-    with_cluster(3, 0, async |test| {
-        test.shoal("manager1", &format!("svc create --name web --mode global {SLEEP}")).await;
-        manager_is_damaged_and_healed(test, "log-0", |test, host| {
-            let segment = &raft_files(test, host, "log-")[0];
-            // A frame in the middle: whole ones follow. Each begins with a block.
-            let block = used(segment) / 3 / BLOCK_BYTES * BLOCK_BYTES;
-            overwrite(segment, block, &[0x55; 64]);
-        })
-        .await;
-        let set = ["swarm", "update", "--snapshot-interval", "100"];
-        test.docker("manager1", &set).await;
-        let follower = test.follower().await;
-        let mut number = 0;
-        eventually("every follower has a snapshot", async || {
-            number += 1;
-            let line = format!("node update --label-add n={number} manager1");
-            test.shoal("manager1", &line).await;
-            let found = raft_files(test, &follower, "snapshot");
-            // Not one that is still being written.
-            if found.iter().any(|path| path.ends_with("snapshot")) {
-                Ok(())
-            } else {
-                Err(format!("{found:?}"))
-            }
-        })
-        .await;
-        manager_is_damaged_and_healed(test, "snapshot", |test, host| {
-            let found = raft_files(test, host, "snapshot");
-            truncate(found.iter().find(|path| path.ends_with("snapshot")).unwrap());
-        })
-        .await;
-    });
-}
-
 #[test]
 fn root_torn_last_record_of_a_log_is_dropped_and_fetched_again() {
     with_cluster(3, 0, async |test| {
@@ -170,6 +69,8 @@ fn root_torn_last_record_of_a_log_is_dropped_and_fetched_again() {
         // The disk has written every block of it but the last.
         let block = (used(last) - 1) / BLOCK_BYTES * BLOCK_BYTES;
         overwrite(last, block, &[0; BLOCK_BYTES as usize]);
+        // After a real power cut, the log's note of its progress would not count that record.
+        std::fs::remove_file(last.with_file_name("progress")).unwrap();
         test.shoal(&leader, "svc create -d --name second --replicas 0 busybox").await;
         test.cluster_mut().restart_daemon(&hurt).await.unwrap();
         eventually("it has caught up", async || {

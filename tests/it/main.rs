@@ -23,6 +23,7 @@ mod cuts;
 mod cycles;
 mod daemon_config;
 mod damage;
+mod damaged_logs;
 mod dashboard;
 mod deployments;
 mod distance;

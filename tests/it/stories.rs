@@ -312,6 +312,9 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
         "reboot" => test.cluster_mut().reboot(host).await.unwrap(),
         // The shutdown only begins. The daemon's socket closes when it has stopped the containers.
         "shutdown" => test.cluster().host(host).unwrap().signal_daemon(Signal::SIGPWR).unwrap(),
+        // Only the daemon stops and starts. Its containers run on.
+        "stop" => test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap(),
+        "start" => test.cluster_mut().restart_daemon(host).await.unwrap(),
         "restart" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();

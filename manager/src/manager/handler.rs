@@ -91,7 +91,9 @@ impl ManagerHandle {
             }
             (Method::Leave, Some(caller)) => parts.control.serve_leave(caller, stream).await,
             (Method::RaftJoin, Some(caller)) => parts.roles.serve_raft_join(caller, stream).await,
-            (Method::RaftRejoin, Some(caller)) => parts.roles.serve_raft_rejoin(caller, stream).await,
+            (Method::RaftRejoin, Some(caller)) => {
+                parts.roles.serve_raft_rejoin(caller, stream).await
+            }
             (Method::Control, Some(caller)) => parts.control.serve(caller, stream).await,
             (Method::ControlWatch, Some(_)) => parts.control.serve_watch(stream).await,
             (Method::ControlForward, Some(caller)) => {

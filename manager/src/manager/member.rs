@@ -77,7 +77,8 @@ pub(super) struct Joining {
 impl Joining {
     /// A damaged file counts as none, which is on the safe side.
     pub(super) fn load(disk: &dyn Disk, data_dir: &Path) -> Option<Self> {
-        let bytes = disk.open(&data_dir.join(JOINING_NAME)).and_then(|file| read_all(&*file)).ok()?;
+        let bytes =
+            disk.open(&data_dir.join(JOINING_NAME)).and_then(|file| read_all(&*file)).ok()?;
         let id = u64::from_le_bytes(without_crc(&bytes)?.try_into().ok()?);
         // Ids begin at 1.
         Some(Self { spent: (id > 0).then_some(RaftNodeId(id)) })
@@ -138,7 +139,9 @@ pub(super) fn set_aside(
 
 /// Deletes every log but the one in the directory `kept`.
 pub(super) fn remove_logs(disk: &dyn Disk, data_dir: &Path, kept: &str) -> Result<(), RecordError> {
-    for name in list(disk, data_dir)?.iter().filter(|name| name.starts_with("log-") && *name != kept) {
+    for name in
+        list(disk, data_dir)?.iter().filter(|name| name.starts_with("log-") && *name != kept)
+    {
         empty(disk, &data_dir.join(name))?;
     }
     match disk.sync_dir(data_dir) {

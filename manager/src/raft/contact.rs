@@ -75,7 +75,13 @@ impl Contacts {
     }
 
     /// Whether a member that `lacks` an entry had acknowledged it before the question was `sent`.
-    pub(crate) fn has_forgotten(&self, id: RaftNodeId, vote: Vote, lacks: LogId, sent: Instant) -> bool {
+    pub(crate) fn has_forgotten(
+        &self,
+        id: RaftNodeId,
+        vote: Vote,
+        lacks: LogId,
+        sent: Instant,
+    ) -> bool {
         let all = self.acknowledged.lock();
         all.get(&id).is_some_and(|it| it.vote == vote && it.index >= lacks.index && it.at < sent)
     }

@@ -283,7 +283,8 @@ mod tests {
     #[test]
     fn a_key_file_that_is_cut_or_has_a_flipped_header_is_damaged() {
         let file = [&[KEY_FORMAT, KEY_PLAIN][..], &[7; KEY_BYTES]].concat();
-        let is_damaged = |bytes: &[u8]| RaftKey::parse(Path::new("k"), bytes).unwrap_err().is_damage();
+        let is_damaged =
+            |bytes: &[u8]| RaftKey::parse(Path::new("k"), bytes).unwrap_err().is_damage();
         assert!((0..file.len()).all(|length| is_damaged(&file[..length])));
         for bit in 0..16 {
             let mut flipped = file.clone();

@@ -52,13 +52,17 @@ pub enum LogError {
         path: PathBuf,
     },
     /// The files that are there can be read, but entries are in none of them.
-    #[error("the log in `{path}` lacks entries up to {index}: its snapshot or a segment is missing")]
+    #[error(
+        "the log in `{path}` lacks entries up to {index}: its snapshot or a segment is missing"
+    )]
     Incomplete { path: PathBuf, index: u64 },
     /// Records that were synced are gone from the end of the log.
     #[error("the log has lost its last records, as `{path}` shows")]
     Shortened { path: PathBuf },
     /// A leader has found out that the log has gone back.
-    #[error("the log in `{path}` has lost entries that this manager had acknowledged to the leader")]
+    #[error(
+        "the log in `{path}` has lost entries that this manager had acknowledged to the leader"
+    )]
     Forgetful { path: PathBuf },
     /// The entries do not follow each other.
     #[error("the log in `{path}` has entry {found} after entry {last}")]

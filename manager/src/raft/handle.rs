@@ -182,7 +182,14 @@ impl RaftHandle {
         let own_id = options.raft_id;
         let inner = Inner {
             old_snapshots_kept: Arc::clone(&files.old_kept),
-            server: Server { own_id, raft: raft.clone(), files, contacts, roster, stop: stop.clone() },
+            server: Server {
+                own_id,
+                raft: raft.clone(),
+                files,
+                contacts,
+                roster,
+                stop: stop.clone(),
+            },
             raft,
             own_id,
             own: own_peer(&options),
@@ -675,8 +682,13 @@ async fn open_files(
                     .map_err(|err| LogError::io("create", &files.directory, err))?;
                 // First, as it deletes unfinished files, and the log needs room.
                 let applier = Applier::open(store, files.clone(), stop)?;
-                let (journal, image) =
-                    Journal::open(disk, &files.directory, &files.key, SEGMENT_BYTES, applier.applied())?;
+                let (journal, image) = Journal::open(
+                    disk,
+                    &files.directory,
+                    &files.key,
+                    SEGMENT_BYTES,
+                    applier.applied(),
+                )?;
                 Ok((journal, image, applier))
             };
             Ok(open())

@@ -10,7 +10,9 @@
 //! was acknowledged is in it. Everything else that does not read back is damage, and is never cut off silently. Every
 //! block of a frame ends in sealed bytes, so that one that never reached the disk, and is zeros, is recognisable.
 
-use super::crypt::{FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random};
+use super::crypt::{
+    FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random,
+};
 use super::disk::{Disk, DiskFile, read_all, remove_unfinished};
 use super::error::LogError;
 use super::wire::Record;
@@ -283,7 +285,12 @@ pub(crate) fn make_durable(disk: &dyn Disk, path: &Path, frame: Range<u64>) -> i
 }
 
 /// Returns the salt.
-fn check_head(path: &Path, bytes: &[u8], number: u64, key: &RaftKey) -> Result<[u8; SALT_BYTES], LogError> {
+fn check_head(
+    path: &Path,
+    bytes: &[u8],
+    number: u64,
+    key: &RaftKey,
+) -> Result<[u8; SALT_BYTES], LogError> {
     let damaged = |reason: &str| LogError::Damaged {
         path: path.to_owned(),
         offset: 0,

@@ -7,7 +7,9 @@
 //! Parts are the meta data, then the pages of the state, then an end that counts them: a file that was cut anywhere
 //! does not read as complete.
 
-use super::crypt::{FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random};
+use super::crypt::{
+    FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random,
+};
 use super::disk::{Disk, DiskFile, read_all, remove_unfinished};
 use super::error::LogError;
 use super::types::SnapshotMeta;

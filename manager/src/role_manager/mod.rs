@@ -237,7 +237,8 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
     let replaced = members
         .iter()
         .find(|member| state.node(member.node_id).is_some_and(|node| is_replaced(member, node)));
-    if let Some(member) = replaced.or_else(|| members.iter().find(|member| !wanted(member.node_id))) {
+    if let Some(member) = replaced.or_else(|| members.iter().find(|member| !wanted(member.node_id)))
+    {
         let node_id = member.node_id;
         if let Some(reason) = quorum::loss(members, node_id, |id| state.node_name(id)) {
             return Some(Step::Wait { node_id, reason });
@@ -256,7 +257,8 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
 
 /// Whether `member` is one that `node` has given up for a newer Raft id.
 fn is_replaced(member: &Member, node: &Node) -> bool {
-    member.node_id == node.id && node.manager.as_ref().is_some_and(|new| new.raft_id > member.raft_id)
+    member.node_id == node.id
+        && node.manager.as_ref().is_some_and(|new| new.raft_id > member.raft_id)
 }
 
 /// Raises the level as far as all nodes and this binary, which supports up to `newest`, allow.

@@ -105,7 +105,8 @@ struct Healing {
 impl Healing {
     fn new(nodes: &str, raft: &str, level: u32) -> Self {
         let mut it = Self { state: state(nodes), members: members(raft), now: Timestamp(1) };
-        let cluster = shoal_model::Cluster { last_raft_id: 9, ..testing::cluster(Default::default()) };
+        let cluster =
+            shoal_model::Cluster { last_raft_id: 9, ..testing::cluster(Default::default()) };
         let cluster = StoreAction::Create(Object::Cluster(Box::new(cluster)));
         assert!(it.apply(vec![cluster, StoreAction::RaiseFeatureLevel(level)]));
         it

@@ -103,6 +103,15 @@ quorum() {
     ended quorum_lost cluster
 }
 
+damaged_log() {
+    host kill manager3
+    rm -r "$HOSTS/manager3/data/raft"
+    host reboot manager3
+    began manager_log_damaged manager3
+    soon docker node demote manager3
+    ended manager_log_damaged manager3
+}
+
 nodes() {
     docker node update --availability pause worker1
     create db --mount src=data,dst=/data busybox sleep 9999

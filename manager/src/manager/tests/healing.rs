@@ -51,15 +51,26 @@ fn files(folder: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// Does what the daemon does, on a disk that dies after so many `changes`.
-async fn start(host: &Host, managers: &[ManagerPeer], changes: i64) -> Result<ManagerHandle, ManagerError> {
+async fn start(
+    host: &Host,
+    managers: &[ManagerPeer],
+    changes: i64,
+) -> Result<ManagerHandle, ManagerError> {
     let disk: Arc<dyn Disk> = Arc::new(Dying(changes.into()));
-    let options =
-        || ManagerOptions { disk: Arc::clone(&disk), ..host.options(Start::Join(managers.to_vec())) };
+    let options = || ManagerOptions {
+        disk: Arc::clone(&disk),
+        ..host.options(Start::Join(managers.to_vec()))
+    };
     match Manager::start(options()).await {
         Err(err) if err.is_damage() => {
             let ManagerOptions { data_dir, node_id, connector, .. } = options();
-            let newcomer =
-                Newcomer { disk: &*disk, data_dir: &data_dir, node_id, connector: &*connector, managers };
+            let newcomer = Newcomer {
+                disk: &*disk,
+                data_dir: &data_dir,
+                node_id,
+                connector: &*connector,
+                managers,
+            };
             newcomer.give_up_log().await?;
             Manager::start(options()).await
         }
@@ -99,7 +110,10 @@ async fn healing_goes_on_after_a_crash_at_each_step_and_takes_one_new_id() {
         ids.eq([1, 2, 4].map(|id| (RaftNodeId(id), true)))
     })
     .await;
-    wait_for("it has the write", || manager.store().view().service(ServiceId::from_bits(1)).is_some()).await;
+    wait_for("it has the write", || {
+        manager.store().view().service(ServiceId::from_bits(1)).is_some()
+    })
+    .await;
     assert_eq!(first.node(hurt.node_id()).await.node.logs_replaced_at.len(), 1);
     assert_eq!(fs::read(folder.join("log-damaged/snapshot")).unwrap(), b"damaged");
     assert!(!folder.join("joining").exists());

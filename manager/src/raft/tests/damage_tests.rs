@@ -39,7 +39,9 @@ async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
         let mut old = files(&cluster, follower);
         old.last_mut().unwrap().1.clear();
         // Only the follower can make these writes succeed.
-        (1..=count).filter(|id| ![leader, follower].contains(id)).for_each(|id| cluster.wire.cut(id));
+        (1..=count)
+            .filter(|id| ![leader, follower].contains(id))
+            .for_each(|id| cluster.wire.cut(id));
         cluster.write(1).await;
         (1..=count).for_each(|id| cluster.wire.heal(id));
         cluster.stop(follower).await;

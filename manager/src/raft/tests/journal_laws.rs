@@ -176,7 +176,10 @@ fn many_starts_leave_no_more_files_than_one() {
         log.append(1, 10);
         log.reopen();
     }
-    assert_eq!(RealDisk.list(log.dir.path()).unwrap(), [&segment::file_name(0), progress::FILE_NAME]);
+    assert_eq!(
+        RealDisk.list(log.dir.path()).unwrap(),
+        [&segment::file_name(0), progress::FILE_NAME]
+    );
 }
 
 #[test]
@@ -265,7 +268,12 @@ fn a_note_of_progress_that_is_old_damaged_or_gone_is_no_damage() {
     }
     std::fs::remove_file(&path).unwrap();
     log.reopen();
-    assert_damage(&log, files(&log).keys().rfind(|name| name.starts_with("log-")).unwrap(), None, "removed");
+    assert_damage(
+        &log,
+        files(&log).keys().rfind(|name| name.starts_with("log-")).unwrap(),
+        None,
+        "removed",
+    );
 }
 
 #[test]

@@ -120,7 +120,8 @@ async fn wrong_key_is_told_from_damage() {
     let (cluster, segment) = stopped().await;
     let key = RaftKey::from_bytes([99; 32]);
     let disk = std::sync::Arc::new(crate::raft::RealDisk);
-    let opened = crate::raft::journal::Journal::open(disk, &cluster.data_dir(1), &key, 1 << 20, None);
+    let opened =
+        crate::raft::journal::Journal::open(disk, &cluster.data_dir(1), &key, 1 << 20, None);
     let error = opened.err().unwrap();
     assert!(matches!(error, LogError::WrongKey { .. }), "{error}");
     drop(segment);
