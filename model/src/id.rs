@@ -17,10 +17,15 @@ pub struct ParseIdError {
 
 fn write_base36(mut value: u128, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let mut text = [b'0'; ID_TEXT_LEN];
-    for place in text.iter_mut().rev() {
-        let digit = (value % 36) as u8;
-        *place = if digit < 10 { b'0' + digit } else { b'a' + digit - 10 };
-        value /= 36;
+    // Dividing 128 bits is slow, so it is done only once for the twelve digits that fit into 64.
+    for digits in text.rchunks_mut(12) {
+        let mut part = (value % 36_u128.pow(12)) as u64;
+        value /= 36_u128.pow(12);
+        for place in digits.iter_mut().rev() {
+            let digit = (part % 36) as u8;
+            *place = if digit < 10 { b'0' + digit } else { b'a' + digit - 10 };
+            part /= 36;
+        }
     }
     f.pad(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
 }
