@@ -23,6 +23,7 @@
 //! * `access` holds roles, grants, identities and their credentials.
 //! * `redact` removes what may hold a password from the values that viewers and the read-only socket get.
 //! * `template` expands the placeholders in a spec.
+//! * `indexed_map` is the map in which a node keeps its services and tasks, so that it finds those of one change at once.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
 //! # What it never does
@@ -67,6 +68,7 @@ pub mod hash;
 pub mod history;
 pub mod id;
 pub mod images;
+pub mod indexed_map;
 pub mod ingress;
 pub mod ingress_check;
 pub mod level;

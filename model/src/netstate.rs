@@ -5,10 +5,11 @@
 //! knows when a change is in force everywhere.
 
 use crate::codec::{Added, ord_map};
+use crate::indexed_map::{Indexed, IndexedMap};
 use crate::ingress::{MovedPort, ProxyReport, ProxyRoute, SiteCertificate};
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::route::{Host, ProxySettings, RouteKey};
-use crate::spec::{EndpointMode, OnPartition, PortConfig};
+use crate::spec::{EndpointMode, OnPartition, PortConfig, Protocol};
 use crate::{CertificateId, ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
 use imbl::OrdMap;
 use ipnet::{IpNet, Ipv4Net};
@@ -251,6 +252,19 @@ pub struct NetService {
     pub stack: String,
 }
 
+impl Indexed for NetService {
+    type Id = ServiceId;
+    type Key = (Protocol, u16);
+
+    fn id(&self) -> ServiceId {
+        self.id
+    }
+
+    fn keys(&self) -> impl Iterator<Item = (Protocol, u16)> {
+        self.ports.iter().map(|port| (port.protocol, port.published))
+    }
+}
+
 /// A task or a container in networks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetEndpoint {
@@ -272,6 +286,19 @@ pub struct NetEndpoint {
     /// A task's [`crate::Task::version`], and otherwise 0.
     #[serde(default, with = "Added::<9, 284>")]
     pub version: u64,
+}
+
+impl Indexed for NetEndpoint {
+    type Id = EndpointId;
+    type Key = ServiceId;
+
+    fn id(&self) -> EndpointId {
+        self.id
+    }
+
+    fn keys(&self) -> impl Iterator<Item = ServiceId> {
+        self.service.map(|(id, _)| id).into_iter()
+    }
 }
 
 /// A service that proxies send requests to. The nodes of its tasks let these in.
@@ -359,10 +386,10 @@ pub struct NetState {
     pub networks: OrdMap<NetworkId, NetNetwork>,
     #[serde(with = "ord_map")]
     pub leases: OrdMap<(NetworkId, NodeId), NetLease>,
-    #[serde(with = "ord_map")]
-    pub services: OrdMap<ServiceId, NetService>,
-    #[serde(with = "ord_map")]
-    pub endpoints: OrdMap<EndpointId, NetEndpoint>,
+    /// Also by the ports that they publish.
+    pub services: IndexedMap<NetService>,
+    /// Also by their services.
+    pub endpoints: IndexedMap<NetEndpoint>,
     #[serde(with = "ord_map")]
     pub daemons: OrdMap<NodeId, NetDaemon>,
     #[serde(with = "ord_map")]
@@ -385,12 +412,8 @@ impl NetState {
             NetRecord::Lease(lease) => {
                 self.leases.insert((lease.network_id, lease.node_id), lease);
             }
-            NetRecord::Service(service) => {
-                self.services.insert(service.id, service);
-            }
-            NetRecord::Endpoint(endpoint) => {
-                self.endpoints.insert(endpoint.id, endpoint);
-            }
+            NetRecord::Service(service) => self.services.insert(service),
+            NetRecord::Endpoint(endpoint) => self.endpoints.insert(endpoint),
             NetRecord::Daemon(daemon) => {
                 self.daemons.insert(daemon.id, daemon);
             }

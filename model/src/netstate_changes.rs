@@ -1,6 +1,7 @@
 //! What differs between two network states, so that a node's work follows a change and not the size of its networks.
 
 use crate::ServiceId;
+use crate::indexed_map::Indexed as _;
 use crate::netstate::{NetChange, NetKey, NetRecord, NetService, NetState};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -49,14 +50,14 @@ impl NetState {
             .collect();
         add_port_sharers(both, &mut services);
         Some(both.map(|state| {
-            let concerned = state.endpoints.iter().filter(|(id, it)| match it.service {
-                Some((service, _)) => services.contains(&service),
-                None => endpoints.contains(id),
-            });
+            let tasks = services.iter().flat_map(|id| state.endpoints.with_key(*id));
+            let changed = endpoints.iter().filter_map(|id| state.endpoints.get(id));
+            let containers = changed.filter(|endpoint| endpoint.service.is_none());
+            let routed = services.iter().filter_map(|id| state.routed.get(id));
             Self {
-                services: only(&state.services, &services),
-                routed: only(&state.routed, &services),
-                endpoints: concerned.map(|(id, it)| (*id, it.clone())).collect(),
+                services: services.iter().filter_map(|id| state.services.get(id)).cloned().collect(),
+                routed: routed.map(|routed| (routed.id, routed.clone())).collect(),
+                endpoints: tasks.chain(containers).cloned().collect(),
                 ..state.clone()
             }
         }))
@@ -65,29 +66,15 @@ impl NetState {
 
 /// Adds the services that publish a port of one of `services` at other addresses, and so on.
 fn add_port_sharers(states: [&NetState; 2], services: &mut BTreeSet<ServiceId>) {
-    let ports_of = |service: &NetService| {
-        service.ports.iter().map(|port| (port.protocol, port.published)).collect::<Vec<_>>()
-    };
-    loop {
-        let known =
-            states.iter().flat_map(|state| services.iter().filter_map(|id| state.services.get(id)));
-        let ports: BTreeSet<_> = known.flat_map(ports_of).collect();
-        if ports.is_empty() {
-            return;
-        }
-        let count = services.len();
-        let all = states.iter().flat_map(|state| state.services.values());
-        let sharers =
-            all.filter(|service| ports_of(service).iter().any(|port| ports.contains(port)));
-        services.extend(sharers.map(|service| service.id));
-        if services.len() == count {
-            return;
+    let mut unseen = Vec::from_iter(services.iter().copied());
+    let mut seen_ports = BTreeSet::new();
+    while let Some(id) = unseen.pop() {
+        let versions = states.into_iter().filter_map(|state| state.services.get(&id));
+        for port in versions.flat_map(NetService::keys).filter(|port| seen_ports.insert(*port)) {
+            let sharers = states.into_iter().flat_map(|state| state.services.with_key(port));
+            unseen.extend(sharers.map(|sharer| sharer.id).filter(|id| services.insert(*id)));
         }
     }
-}
-
-fn only<V: Clone>(all: &OrdMap<ServiceId, V>, ids: &BTreeSet<ServiceId>) -> OrdMap<ServiceId, V> {
-    ids.iter().filter_map(|id| Some((*id, all.get(id)?.clone()))).collect()
 }
 
 fn changed_keys<'a, K: Ord + Copy, V: PartialEq>(

@@ -95,7 +95,7 @@ fn state(text: &str) -> NetState {
                     version: 0,
                     hostname: rest.iter().filter_map(|word| word.strip_prefix("host=")).collect(),
                 };
-                state.endpoints.insert(endpoint.id, endpoint);
+                state.endpoints.insert(endpoint);
             }
             ["container", name, on, network, ipv4, aliases @ ..] => {
                 let endpoint = NetEndpoint {
@@ -109,7 +109,7 @@ fn state(text: &str) -> NetState {
                     version: 0,
                     hostname: String::new(),
                 };
-                state.endpoints.insert(endpoint.id, endpoint);
+                state.endpoints.insert(endpoint);
             }
             other => panic!("not understood: {other:?}"),
         }
@@ -161,7 +161,7 @@ fn add_service(state: &mut NetState, name: &str, network: &str, mode: &str, alia
         on_partition: OnPartition::Stop,
         stack: name.split_once('_').unwrap_or_default().0.to_owned(),
     };
-    state.services.insert(service.id, service);
+    state.services.insert(service);
 }
 
 fn end(state: &NetState, network_id: NetworkId, ipv4: &str, aliases: &[&str]) -> Endpoint {
@@ -529,10 +529,12 @@ fn part(keep: &[bool]) -> NetState {
     let mut keep = keep.iter().copied().cycle();
     let mut kept = || keep.next().unwrap_or(true);
     all.networks = all.networks.into_iter().filter(|_| kept()).collect();
-    all.services = all.services.into_iter().filter(|_| kept()).collect();
-    for (id, mut endpoint) in std::mem::take(&mut all.endpoints) {
-        endpoint.in_rotation = kept();
-        all.endpoints.extend(kept().then_some((id, endpoint)));
+    all.services = all.services.values().filter(|_| kept()).cloned().collect();
+    for endpoint in std::mem::take(&mut all.endpoints).values() {
+        let endpoint = NetEndpoint { in_rotation: kept(), ..endpoint.clone() };
+        if kept() {
+            all.endpoints.insert(endpoint);
+        }
     }
     all
 }

@@ -39,7 +39,9 @@ pub type PortClaims = BTreeMap<HostPort, BTreeSet<IpNet>>;
 /// The ports that a node publishes for the cluster.
 pub(crate) fn claims_of(state: &NetState) -> PortClaims {
     let mut claims = PortClaims::new();
-    let ports = state.services.values().flat_map(|service| &service.ports);
+    let mut seen = BTreeSet::new();
+    let publishers = state.services.with_any_key().filter(|service| seen.insert(service.id));
+    let ports = publishers.flat_map(|service| &service.ports);
     let everywhere = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     for port in everywhere {
         let key = HostPort { protocol: port.protocol, port: port.published };

@@ -12,7 +12,7 @@ use fixture::{
     Container, Host, Space, WAIT_MAX, Wire, ask, ask_udp, base_state, endpoint, inside, port,
     service, task, two_hosts, view,
 };
-use shoal_model::netstate::{EndpointId, NetRecord, NetService, NetState};
+use shoal_model::netstate::{EndpointId, NetEndpoint, NetRecord, NetService, NetState};
 use shoal_model::spec::{OnPartition, Protocol};
 use shoal_model::{NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,9 +29,10 @@ struct Web {
 }
 
 impl Web {
-    fn service(&mut self) -> &mut NetService {
-        let id = *self.state.services.keys().next().unwrap();
-        &mut self.state.services[&id]
+    fn change_service(&mut self, change: impl FnOnce(&mut NetService)) {
+        let mut service = self.state.services.values().next().unwrap().clone();
+        change(&mut service);
+        self.state.services.insert(service);
     }
 
     fn new() -> Self {
@@ -69,8 +70,7 @@ impl Web {
     }
 
     fn set_rotation(&mut self, task: u8, in_rotation: bool) {
-        let id = EndpointId::Task(TaskId::from_bits(task.into()));
-        self.state.endpoints.get_mut(&id).unwrap().in_rotation = in_rotation;
+        put_in_rotation(&mut self.state, task.into(), in_rotation);
         self.apply();
     }
 
@@ -80,6 +80,11 @@ impl Web {
         self.wire.plug(&client, 9);
         client
     }
+}
+
+fn put_in_rotation(state: &mut NetState, task: u128, in_rotation: bool) {
+    let task = state.endpoints[&EndpointId::Task(TaskId::from_bits(task))].clone();
+    state.endpoints.insert(NetEndpoint { in_rotation, ..task });
 }
 
 fn vip() -> [IpAddr; 2] {
@@ -327,10 +332,11 @@ fn a_service_without_backends_refuses_at_once() {
 #[test]
 fn ports_are_published_where_and_for_whom_the_user_says() {
     let mut web = Web::new();
-    let service = web.service();
+    web.change_service(|service| {
     service.ports[0].addrs = vec!["192.168.77.1/32".parse().unwrap()];
     service.ports[1].allow =
         vec!["192.168.77.9/32".parse().unwrap(), "192.168.0.0/16".parse().unwrap()];
+});
     web.apply();
     let outsider = web.outsider();
     ask(&outsider, web.hosts[0].wire(), 80).unwrap();
@@ -349,7 +355,7 @@ fn sticky_clients_stay_with_their_backend() {
     // `nft` must be able to list what there is: other tools of the host call it for their own tables.
     let ruleset = |web: &Web| web.hosts[0].space.sh("nft list ruleset");
     assert!(ruleset(&web).contains("numgen random mod 2 map"));
-    web.service().sticky_s = Some(60);
+    web.change_service(|service| service.sticky_s = Some(60));
     web.apply();
     assert!(ruleset(&web).contains("jhash ip saddr mod 2"));
     let client = web.client(1, 1);
@@ -384,7 +390,7 @@ fn suspects_get_nothing_and_a_lost_lease_stops_what_must_stop() {
     assert!(web.hosts[0].apply(&sees).is_empty());
     let answers = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 30);
     assert_eq!(answers.len(), 2);
-    web.service().on_partition = OnPartition::Stop;
+    web.change_service(|service| service.on_partition = OnPartition::Stop);
     let mut sees = view(&web.state);
     sees.leased = false;
     web.hosts[0].apply(&sees);
@@ -486,7 +492,6 @@ fn applying_twice_changes_nothing_and_removal_leaves_nothing() {
 /// Prints how long the kernel takes; `--nocapture` shows it.
 #[test]
 fn a_thousand_services_of_ten_tasks_change_one_by_one() {
-    use shoal_model::netstate::{NetEndpoint, NetService};
     let (_wire, hosts) = two_hosts();
     let mut state = base_state();
     let network = service(1, 1, Vec::new()).networks[0].network_id;
@@ -513,8 +518,7 @@ fn a_thousand_services_of_ten_tasks_change_one_by_one() {
     let started = std::time::Instant::now();
     hosts[0].apply(&view(&state));
     println!("1,000 services x 10 tasks from nothing: {:?}", started.elapsed());
-    let id = EndpointId::Task(TaskId::from_bits(5_005));
-    state.endpoints.get_mut(&id).unwrap().in_rotation = false;
+    put_in_rotation(&mut state, 5_005, false);
     let started = std::time::Instant::now();
     let report = hosts[0].apply(&view(&state));
     println!("one task leaves: {:?}", started.elapsed());
@@ -548,13 +552,12 @@ fn no_connection_is_refused_while_the_backends_change() {
         })
     });
     for round in 0..200 {
-        let second = EndpointId::Task(TaskId::from_bits(2));
-        web.state.endpoints.get_mut(&second).unwrap().in_rotation = round % 2 == 1;
+        put_in_rotation(&mut web.state, 2, round % 2 == 1);
         web.hosts[0].apply(&view(&web.state));
     }
     let refused = web.hosts[0].drops("refused");
     // Without backends they are refused, so they did reach the service.
-    web.state.endpoints.clear();
+    web.state.endpoints = Default::default();
     web.hosts[0].apply(&view(&web.state));
     let start = std::time::Instant::now();
     while web.hosts[0].drops("refused") == refused && start.elapsed() < WAIT_MAX {}

@@ -1,7 +1,7 @@
 //! Traffic across a restart of the daemon, which rewrites the packet filter and does not know the state before.
 
 use crate::fixture::{Space, WAIT_MAX, ask, inside, port, service, view};
-use crate::{Web, vip};
+use crate::{Web, put_in_rotation, vip};
 use shoal_model::TaskId;
 use shoal_model::netstate::{EndpointId, NetRecord};
 use shoal_model::spec::Protocol;
@@ -58,7 +58,7 @@ fn no_datagram_is_lost_while_daemons_restart() {
 #[test]
 fn sticky_clients_keep_their_backend_across_a_restart() {
     let mut web = Web::new();
-    web.service().sticky_s = Some(60);
+    web.change_service(|service| service.sticky_s = Some(60));
     let client = web.client(1, 1);
     // The client's address selects one of the two, so in one round only the memory keeps it with the other.
     for (kept, other) in [(1, 2), (2, 1)] {
@@ -89,9 +89,8 @@ fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
         })
     };
     assert_eq!(backends(), [*b"web-1"; 2]);
-    let task = |number| EndpointId::Task(TaskId::from_bits(number));
-    web.state.endpoints.remove(&task(1));
-    web.state.endpoints.get_mut(&task(2)).unwrap().in_rotation = true;
+    web.state.endpoints.remove(&EndpointId::Task(TaskId::from_bits(1)));
+    put_in_rotation(&mut web.state, 2, true);
     web.hosts[0].restart(&[&web.backends[0], &client], &view(&web.state));
     assert_eq!(backends(), [*b"web-2"; 2]);
 }
@@ -105,10 +104,10 @@ fn datagrams_leave_a_backend_whose_network_the_restarted_node_does_not_know() {
     let socket = inside(outsider.enter(), move || connected(entry)).join().unwrap();
     socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100])).unwrap();
     // What a node that only forwards the port is sent while the service has no task.
-    web.state.endpoints.clear();
+    web.state.endpoints = Default::default();
     web.state.leases.clear();
     web.state.networks.clear();
-    web.service().vips.clear();
+    web.change_service(|service| service.vips.clear());
     web.hosts[0].restart(&[], &view(&web.state));
     let answer = socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100]));
     assert_eq!(answer.map_err(|err| err.kind()), Err(std::io::ErrorKind::ConnectionRefused));

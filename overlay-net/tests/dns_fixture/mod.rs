@@ -281,7 +281,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
         on_partition: OnPartition::Keep,
         stack: String::new(),
     };
-    state.services.insert(service.id, service);
+    state.services.insert(service);
     for slot in 1..=Fixture::TASKS as u8 {
         let ipv4 = Ipv4Addr::new(10, 0, 0, 100 + slot);
         let endpoint = NetEndpoint {
@@ -300,7 +300,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
             version: 0,
             hostname: String::new(),
         };
-        state.endpoints.insert(endpoint.id, endpoint);
+        state.endpoints.insert(endpoint);
     }
     state
 }
