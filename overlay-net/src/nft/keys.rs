@@ -55,10 +55,6 @@ impl Sets {
         self.put(&name, range_of(net), value);
     }
 
-    pub(crate) fn lead(&mut self, name: &str, address: IpAddr, chain: &str) {
-        self.put_address(name, address, Some(Value::Goto(chain.to_owned())));
-    }
-
     pub(crate) fn lead_key(&mut self, name: &str, key: Vec<u8>, chain: &str) {
         self.put(name, Range::one(key), Some(Value::Goto(chain.to_owned())));
     }

@@ -45,7 +45,7 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
         let listed = listed.iter().map(|(key, data)| (&key[..], &data[..]));
         let wanted = set.elements.iter().map(|(range, value)| match value {
             Some(Value::Data(data)) => (&range.key[..], &data[..]),
-            Some(Value::Goto(_)) | None => (&range.key[..], &[][..]),
+            Some(Value::Goto(_) | Value::Jump(_)) | None => (&range.key[..], &[][..]),
         });
         if !wanted.eq(listed) {
             found.push(format!("set `{name}` has other elements"));

@@ -81,6 +81,8 @@ pub(crate) enum SetValue {
 pub(crate) enum Value {
     Data(Vec<u8>),
     Goto(String),
+    /// Like `Goto`, but a packet comes back if that chain decides nothing, as one does that is just being deleted.
+    Jump(String),
 }
 
 impl Value {
@@ -88,6 +90,7 @@ impl Value {
         match self {
             Self::Data(bytes) => Attrs::default().bytes(1, bytes),
             Self::Goto(chain) => Attrs::default().nested(2, &verdict_goto(chain)),
+            Self::Jump(chain) => Attrs::default().nested(2, &verdict_jump(chain)),
         }
     }
 }
@@ -96,6 +99,12 @@ impl Value {
 pub(super) fn verdict_goto(chain: &str) -> Attrs {
     const NFT_GOTO: i32 = -4;
     Attrs::default().bytes(1, &NFT_GOTO.to_be_bytes()).text(2, chain)
+}
+
+/// `jump CHAIN`.
+fn verdict_jump(chain: &str) -> Attrs {
+    const NFT_JUMP: i32 = -3;
+    Attrs::default().bytes(1, &NFT_JUMP.to_be_bytes()).text(2, chain)
 }
 
 /// An element of a set: a key, or in interval sets a range from `key` to before `end` (`None`: to the last).

@@ -1,8 +1,12 @@
 //! Virtual addresses and published ports: which connection goes to which task.
 //!
-//! A service has a chain for each network with a virtual address, and one for each published port. Its rules pick a
-//! backend per connection, at random or by the client's address, in a map that belongs to the rule; so a change of
-//! backends replaces one chain and touches nothing else. A chain without backends refuses at once.
+//! Whenever a rule, or an element that leads to a chain, is added, the kernel validates every chain of the table. So
+//! virtual addresses share one chain for each family, and a service is only elements of plain sets and maps there. A
+//! change of it then costs the same among any number of services.
+//!
+//! A published port has a chain of its own, and so has a virtual address that is sticky or has very many backends. Its
+//! rules pick a backend per connection, at random or by the client's address, in a map that belongs to the rule; so a
+//! change of backends replaces one chain and touches nothing else. Without backends, a connection is refused at once.
 
 use super::input::PlanInput;
 use super::marks::{self, OUTGOING, PUBLISHED};
@@ -22,6 +26,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Clients that a service with sticky connections remembers at most, per chain and family.
 const STICKY_CLIENTS_MAX: u32 = 65_536;
+
+/// The most backends of a virtual address in the shared chain. Each place is a rule that new connections pass.
+const SHARED_BACKENDS_MAX: u32 = 16;
+
+/// All virtual addresses, for each family.
+const VIRTUAL: &str = "virtual";
+/// The virtual addresses that have a chain of their own, and that chain, for each family.
+const OWN_CHAINS: &str = "vip";
 
 const TYPE_INTEGER: (u32, u32) = (4, 4);
 
@@ -113,7 +125,6 @@ fn add_vips(
         if !state.networks.contains_key(&vip.network_id) {
             continue;
         }
-        let chain = format!("svc-{}-{}", service.id, vip.network_id);
         let backends = Backends {
             addresses: rotation
                 .iter()
@@ -123,12 +134,80 @@ fn add_vips(
             port: None,
             sticky_s: service.sticky_s,
         };
-        backends.add_chain(&chain, Vec::new(), sets, chains);
-        let vips = std::iter::once(IpAddr::V4(vip.ipv4)).chain(vip.ipv6.map(IpAddr::V6));
-        for vip in vips {
-            sets.lead("vip", vip, &chain);
+        let is_shared = service.sticky_s.is_none_or(|seconds| seconds == 0)
+            && count(&backends.of_family(Family::V4)) <= SHARED_BACKENDS_MAX;
+        let own_chain = (!is_shared).then(|| format!("svc-{}-{}", service.id, vip.network_id));
+        if let Some(chain) = &own_chain {
+            backends.add_chain(chain, Vec::new(), sets, chains);
+        }
+        // A packet that meets the change from one way to the other may miss both, and then takes the first place.
+        let places = if is_shared { SHARED_BACKENDS_MAX } else { 1 };
+        for vip in std::iter::once(IpAddr::V4(vip.ipv4)).chain(vip.ipv6.map(IpAddr::V6)) {
+            sets.put_address(VIRTUAL, vip, None);
+            if let Some(chain) = &own_chain {
+                sets.put_address(OWN_CHAINS, vip, Some(Value::Jump(chain.clone())));
+            }
+            for (place, backend) in (1..=places).zip(backends.of_family(Family::of(vip))) {
+                sets.put_address(&backends_at(place), vip, Some(Value::Data(octets(backend))));
+            }
         }
     }
+}
+
+/// The map from virtual addresses to their first, second or later backend, without the suffix of its family.
+fn backends_at(place: u32) -> String {
+    format!("backend{place}_v")
+}
+
+pub(super) fn define_sets(sets: &mut Sets) {
+    for family in Family::BOTH {
+        let addresses = SetDefinition::of(family.key());
+        let mut define = |name: &str, definition| {
+            sets.define(&format!("{name}{}", family.suffix()), definition);
+        };
+        define(VIRTUAL, addresses);
+        define(OWN_CHAINS, addresses.to(SetValue::Verdict));
+        for place in 1..=SHARED_BACKENDS_MAX {
+            define(&backends_at(place), addresses.to(family.value()));
+        }
+    }
+}
+
+/// Adds the chain that all virtual addresses of a family share, and returns the rule that sends packets of containers
+/// there.
+///
+/// The chain goes from the last place to the first, and takes the backend at place `n`, if there is one, with a
+/// probability of 1/n. That gives each backend the same share, though no rule knows how many there are.
+pub(super) fn add_shared_chain(family: Family, container_prefix: &str, chains: &mut Chains) -> Rule {
+    let named = |name: &str| format!("{name}{}", family.suffix());
+    let of_family = || Rule::default().family(family);
+    let to_backend = |rule: Rule, place: u32| {
+        rule.address(family, Side::Destination, REG0)
+            .with(Expr::lookup(&named(&backends_at(place)), REG0, Some(REG4)))
+            .with(Expr::nat(Nat::Destination, family, REG4, None))
+    };
+    let by_address = of_family().address(family, Side::Destination, REG0);
+    let mut rules = vec![
+        by_address.with(Expr::verdict_of(&named(OWN_CHAINS), REG0)),
+        Rule::default().protocol(UDP).count(UDP_FLOWS),
+    ];
+    rules.extend((2..=SHARED_BACKENDS_MAX).rev().map(|place| {
+        let drawn = of_family().with(Expr::random(REG0, place)).with(Expr::equals(REG0, &[0; 4]));
+        to_backend(drawn, place)
+    }));
+    // On older kernels, a look-up can miss an element that is replaced at that very moment. The second one finds it.
+    rules.extend([to_backend(of_family(), 1), to_backend(of_family(), 1)]);
+    rules.extend(refusals());
+    let chain = named("to_virtual");
+    chains.add(&chain, rules);
+    Rule::default()
+        .input_starts(container_prefix, true)
+        .address_in_set(family, Side::Destination, &named(VIRTUAL))
+        .goes_to(&chain)
+}
+
+fn refusals() -> [Rule; 2] {
+    [Rule::default().protocol(6).count("refused").resets(), Rule::default().count("refused").refuses()]
 }
 
 fn add_port(
@@ -291,12 +370,14 @@ const fn number_of(address: IpAddr) -> u32 {
 }
 
 impl Backends {
+    fn of_family(&self, family: Family) -> Vec<IpAddr> {
+        self.addresses.iter().copied().filter(|address| Family::of(*address) == family).collect()
+    }
+
     fn add_chain(&self, name: &str, mut rules: Vec<Rule>, sets: &mut Sets, chains: &mut Chains) {
         rules.push(Rule::default().protocol(UDP).count(UDP_FLOWS));
         for family in Family::BOTH {
-            let of_family = self.addresses.iter().copied();
-            let backends: Vec<IpAddr> =
-                of_family.filter(|address| Family::of(*address) == family).collect();
+            let backends = self.of_family(family);
             let Some(first) = backends.first() else {
                 continue;
             };
@@ -318,8 +399,7 @@ impl Backends {
             // The kernel empties a replaced rule's maps while packets are still in it. This fallback rule serves them.
             rules.push(self.to_one(*first));
         }
-        rules.push(Rule::default().protocol(6).count("refused").resets());
-        rules.push(Rule::default().count("refused").refuses());
+        rules.extend(refusals());
         chains.add(name, rules);
     }
 
@@ -430,15 +510,6 @@ fn element(number: u32, value: Option<Vec<u8>>) -> Element {
 
 fn count(backends: &[IpAddr]) -> u32 {
     u32::try_from(backends.len()).unwrap_or(u32::MAX)
-}
-
-/// `ip daddr vmap @vip4` for packets of containers.
-pub(super) fn to_vip(family: Family, container_prefix: &str) -> Rule {
-    Rule::default()
-        .input_starts(container_prefix, true)
-        .family(family)
-        .address(family, Side::Destination, REG0)
-        .with(Expr::verdict_of(&format!("vip{}", family.suffix()), REG0))
 }
 
 /// A neighbour can send to this machine's 127.0.0.1. The kernel drops that only if it stays the destination.

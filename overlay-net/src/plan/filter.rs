@@ -1,8 +1,8 @@
 //! The packet filter: pure, from the state to a whole table.
 //!
-//! Chains are few and static, but for one per network and those of services ([`super::balance`]); containers, nodes
-//! and backends are elements of sets. Every rule that drops counts in a named counter first: the counter's name is the
-//! reason that users see.
+//! Chains are few and static, but for one per network and those of published ports ([`super::balance`]); containers,
+//! nodes, virtual addresses and backends are elements of sets. Every rule that drops counts in a named counter first: the
+//! counter's name is the reason that users see.
 
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK};
@@ -100,11 +100,11 @@ fn define_sets(sets: &mut Sets) {
         define("outside", SetDefinition::of(address).ranges());
         define("mesh", SetDefinition::of(address));
         define("guarded", SetDefinition::of(joined(address, port)));
-        define("vip", SetDefinition::of(address).to(verdict));
         let pair = joined(address, address);
         define("hairpin", SetDefinition::of(pair).to(family.value()));
         define("returning", SetDefinition::of(joined(address, TYPE_MARK)));
     }
+    balance::define_sets(sets);
     entrances::define_sets(sets);
     let published = joined((TYPE_PROTO, 1), port);
     sets.define("gateways4", SetDefinition::of(Family::V4.key()));
@@ -241,7 +241,7 @@ fn net(text: &str) -> IpNet {
 fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const DNAT: i32 = -100;
     const SNAT: i32 = 100;
-    let [v4, v6] = Family::BOTH.map(|family| balance::to_vip(family, &names.container_prefix));
+    let [v4, v6] = Family::BOTH.map(|family| balance::add_shared_chain(family, &names.container_prefix, chains));
     let at = (ChainKind::Nat, ChainHook::Prerouting, DNAT);
     let mut rules = vec![v4, v6, balance::not_to_forged_loopback(), balance::to_published()];
     let mesh = input.own_node().map(|node| node.mesh);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::InstanceTag;
+use crate::nft::Value;
 use crate::probe::Outlook;
 use proptest::prelude::*;
 use shoal_model::netstate::{
@@ -255,6 +256,27 @@ fn a_new_task_is_planned_with_its_own_service_only_and_a_new_node_with_all() {
     assert_eq!(after.changed_parts(&before), None);
 }
 
+/// The kernel validates the whole table for each new rule, and for each new element that leads to a chain.
+#[test]
+fn a_service_with_a_virtual_address_is_only_elements_that_lead_to_no_chain() {
+    let NetRecord::Service(mut web) = service(1, 1, None) else { unreachable!() };
+    web.ports.clear();
+    let planned_with = |tasks: u8| {
+        let mut state = NetState::default();
+        let records = [node(1), network(1, false), NetRecord::Service(web.clone())];
+        let tasks = (0..tasks).map(|number| task(10 + number, 1, 2, true));
+        records.into_iter().chain(tasks).for_each(|record| state.put(record));
+        with_input(&state, &BTreeSet::new(), plan_services).filter
+    };
+    for tasks in [0, 1, 2, 16] {
+        let filter = planned_with(tasks);
+        let elements = Vec::from_iter(filter.sets.values().flat_map(|set| set.elements.values()));
+        assert_eq!((filter.chains.len(), elements.len()), (0, 1 + usize::from(tasks)));
+        assert!(elements.iter().all(|value| matches!(value, None | Some(Value::Data(_)))));
+    }
+    assert_eq!(planned_with(17).chains.len(), 1);
+}
+
 proptest! {
     #[test]
     fn planning_what_has_changed_gives_what_planning_everything_does(
@@ -314,7 +336,7 @@ proptest! {
         let plan = planned(&records, &BTreeSet::new());
         for (name, set) in &plan.filter.sets {
             for value in set.elements.values().flatten() {
-                if let crate::nft::Value::Goto(chain) = value {
+                if let Value::Goto(chain) | Value::Jump(chain) = value {
                     prop_assert!(plan.filter.chains.contains_key(chain), "{name} leads to {chain}");
                 }
             }

@@ -7,6 +7,7 @@ mod carrier;
 mod entry_nodes;
 mod fixture;
 mod restarts;
+mod virtual_addresses;
 
 use fixture::{
     Container, Host, Space, WAIT_MAX, Wire, ask, ask_udp, base_state, endpoint, inside, port,

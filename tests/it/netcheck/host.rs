@@ -98,6 +98,25 @@ impl Filter {
         pairs.collect()
     }
 
+    /// The virtual addresses of IPv4 or IPv6, with their backends in the shared maps and in their own chains.
+    fn virtual_addresses(&self, version: u8) -> BTreeMap<String, BTreeSet<IpAddr>> {
+        let mut found = self.backends(&format!("vip{version}"));
+        for address in self.elements(&format!("virtual{version}")) {
+            found.entry(joined(address)).or_default();
+        }
+        let suffix = format!("_v{version}");
+        for map in self.elements.keys().filter(|name| name.ends_with(&suffix)) {
+            for (address, backend) in self.backends(map) {
+                found.entry(address).or_default().extend(backend);
+            }
+        }
+        // An own chain serves both families.
+        for backends in found.values_mut() {
+            backends.retain(|backend| backend.is_ipv4() == (version == 4));
+        }
+        found
+    }
+
     fn addresses_behind(&self, value: &Value, found: &mut BTreeSet<IpAddr>) {
         match value {
             Value::String(text) => found.extend(text.parse::<IpAddr>()),
@@ -166,14 +185,14 @@ fn virtual_addresses(store: &Store, node: &str, filter: &Filter, differences: &m
     for network in store.networks_of(node) {
         for service in &store.services {
             for vip in service.vips.get(&network.id).into_iter().flatten() {
-                // The filter's map is for both families, a service's backends are of the address's own.
-                let backends = in_network(store, service, network);
+                let mut backends = in_network(store, service, network);
+                backends.retain(|backend| backend.is_ipv4() == vip.is_ipv4());
                 wanted.insert(vip.to_string(), backends);
             }
         }
     }
-    let mut found = filter.backends("vip4");
-    found.extend(filter.backends("vip6"));
+    let mut found = filter.virtual_addresses(4);
+    found.extend(filter.virtual_addresses(6));
     compare_backends("virtual address", found, wanted, differences);
 }
 
