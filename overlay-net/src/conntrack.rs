@@ -99,24 +99,26 @@ struct Stale {
 }
 
 /// The outcome of a walk over all connections.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Walk {
     pub(crate) forgotten: usize,
     /// Whether the walk saw a UDP flow whose destination was rewritten.
     pub(crate) has_udp_flows: bool,
+    /// The destinations of the other UDP flows that it saw.
+    pub(crate) direct_udp: BTreeSet<IpAddr>,
 }
 
 /// Forgets the connections that `what` selects. Blocks.
 pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
-    let (stale, has_udp_flows) = stale(what)?;
-    Ok(Walk { forgotten: remove(stale)?, has_udp_flows })
+    let (stale, walk) = stale(what)?;
+    Ok(Walk { forgotten: remove(stale)?, ..walk })
 }
 
-/// Finds the stale connections, and reports whether any UDP flow had its destination rewritten.
-fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
+/// Finds the stale connections, and reports which UDP flows there are.
+fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, Walk)> {
     let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
     let mut found = Vec::new();
-    let mut has_udp_flows = false;
+    let mut walk = Walk::default();
     for connection in request(GET, 0, &Attrs::default(), true)? {
         let part = |kind| attributes(&connection).find(|(k, _)| *k == kind);
         let (Some((_, original)), Some((_, reply))) = (part(TUPLE_ORIGINAL), part(TUPLE_REPLY))
@@ -126,7 +128,10 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
         let (Some(first), Some(second)) = (Tuple::parse(original), Tuple::parse(reply)) else {
             continue;
         };
-        has_udp_flows |= first.protocol == UDP && first.destination != second.source;
+        if first.protocol == UDP && first.destination == second.source {
+            walk.direct_udp.insert(first.destination);
+        }
+        walk.has_udp_flows |= first.protocol == UDP && first.destination != second.source;
         let mark =
             part(MARK).and_then(|(_, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
         if !to_forget(what, &host, [first, second], mark) {
@@ -141,7 +146,7 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
         let family = if first.source.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
         found.push(Stale { family, attrs });
     }
-    Ok((found, has_udp_flows))
+    Ok((found, walk))
 }
 
 fn remove(stale: Vec<Stale>) -> io::Result<usize> {

@@ -31,6 +31,7 @@ use shoal_model::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
 use shoal_spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -94,6 +95,8 @@ pub struct Report {
     pub filter_changed: bool,
     /// Tracked connections that were forgotten.
     pub connections_forgotten: usize,
+    /// Whether all tracked connections were read to find those.
+    pub connections_walked: bool,
 }
 
 impl Report {
@@ -128,6 +131,8 @@ struct InForce {
     flow_targets: Option<plan::FlowTargets>,
     /// The counter of UDP flows before the last walk over the connections, if that walk found no such flow.
     idle_udp_count: Option<u64>,
+    /// The destinations of the UDP flows that were not balanced, if there was a walk since the last whole plan.
+    direct_udp: Option<BTreeSet<IpAddr>>,
 }
 
 impl DataPlane {
@@ -212,6 +217,7 @@ impl DataPlane {
         let before = std::mem::replace(&mut in_force.view, view.clone());
         let mut report = Report::default();
         (in_force.is_whole, in_force.ipv6) = (false, plan.ipv6);
+        in_force.direct_udp = None;
         // Routes first, then the rules that send traffic over them. No connection is forgotten before both are in
         // force.
         let linked = self.kernel.apply(&plan).await;
@@ -229,7 +235,7 @@ impl DataPlane {
         }
         // A flush that fails is not repeated: by then its addresses may belong to new tasks.
         in_force.flow_targets = Some(plan.flow_targets);
-        report.connections_forgotten = self.forget(&mut in_force, forget).await?;
+        self.forget(&mut in_force, forget, &mut report).await?;
         Ok(report)
     }
 
@@ -267,19 +273,30 @@ impl DataPlane {
         targets.follow(&before.flow_targets, &after.flow_targets);
         (in_force.view, in_force.is_whole) = (view.clone(), true);
         let stale = after.flow_targets.forgotten_since(Some(&before.flow_targets));
-        let connections_forgotten = self.forget(&mut in_force, stale).await?;
-        Ok(Some(Report { link_changes: 0, filter_changed, connections_forgotten }))
+        let mut report = Report { filter_changed, ..Report::default() };
+        self.forget(&mut in_force, stale, &mut report).await?;
+        Ok(Some(report))
     }
 
     /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a backend that has only
     /// left the rotation the walk is skipped unless there are UDP flows.
+    ///
+    /// For a new virtual address it is skipped unless the last walk saw a flow to that address. None can have begun
+    /// since: the address was in no lease, so it had no route, and the kernel tracks no packet that it can't deliver.
+    /// Routes change only with a whole plan, or with that of a sibling.
     async fn forget(
         &self,
         in_force: &mut InForce,
         mut what: plan::StaleFlows,
-    ) -> Result<usize, ApplyError> {
+        report: &mut Report,
+    ) -> Result<(), ApplyError> {
+        if let Some(direct) = &in_force.direct_udp
+            && in_force.view.siblings.is_empty()
+        {
+            what.new_vips.retain(|vip| direct.contains(vip));
+        }
         if what.is_empty() {
-            return Ok(0);
+            return Ok(());
         }
         // If the counter can't be read, no flow is skipped.
         let count = self.counters().await.ok().and_then(|all| Some(all.get(plan::UDP_FLOWS)?.0));
@@ -287,13 +304,15 @@ impl DataPlane {
             what.resting.clear();
         }
         if what.is_empty() {
-            return Ok(0);
+            return Ok(());
         }
         in_force.idle_udp_count = None;
         let walk = spawn_blocking(move || conntrack::forget(&what)).await?;
         let walk = walk.map_err(ApplyError::Connections)?;
         in_force.idle_udp_count = count.filter(|_| !walk.has_udp_flows);
-        Ok(walk.forgotten)
+        in_force.direct_udp = Some(walk.direct_udp);
+        (report.connections_forgotten, report.connections_walked) = (walk.forgotten, true);
+        Ok(())
     }
 
     async fn counters(&self) -> Result<BTreeMap<String, (u64, u64)>, ApplyError> {

@@ -4,7 +4,7 @@ use crate::fixture::{endpoint, inside, service, task, view};
 use crate::{Web, put_in_rotation, vip};
 use shoal_model::netstate::NetRecord;
 use std::collections::BTreeMap;
-use std::net::UdpSocket;
+use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -83,4 +83,31 @@ fn no_connection_is_lost_while_an_address_gets_and_loses_its_own_chain() {
     let counted = host.space.sh("nft list table ip witness");
     assert!(counted.contains(&format!("daddr {} counter packets 0 ", vip()[0])), "{counted}");
     assert!(!counted.contains("dport 9 counter packets 0 "), "{counted}");
+}
+
+#[test]
+fn new_addresses_share_one_walk_over_the_connections_and_none_keeps_a_stale_flow() {
+    let mut web = Web::new();
+    let client = web.client(1, 1);
+    let host = &web.hosts[0];
+    // This flow is from a time when the address of service 9 was a task's.
+    host.space.sh("conntrack -I -p udp -s 10.0.1.21 -d 10.0.1.209 --sport 4000 --dport 53 -t 600");
+    host.apply(&view(&web.state));
+    let mut work = Vec::new();
+    for id in 2..10 {
+        let new = service(id, 1, Vec::new());
+        let addresses = [IpAddr::V4(new.vips[0].ipv4), IpAddr::V6(new.vips[0].ipv6.unwrap())];
+        let sent = inside(client.space.enter(), move || {
+            let socket = UdpSocket::bind("[::]:0").unwrap();
+            for address in addresses {
+                socket.send_to(b"?", (address, 8080)).unwrap();
+            }
+        });
+        sent.join().unwrap();
+        web.state.put(NetRecord::Service(new));
+        let report = host.follow(&view(&web.state));
+        work.extend(report.connections_walked.then_some((id, report.connections_forgotten)));
+    }
+    assert_eq!(work, [(2, 0), (9, 1)]);
+    assert_eq!(host.space.sh("conntrack -L -p udp; conntrack -L -f ipv6 -p udp"), "");
 }
