@@ -7,6 +7,7 @@ mod path_mtus;
 mod types;
 mod worker;
 
+pub use ingress::IngressBasis;
 pub use types::{
     ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface, OverlayOptions,
 };
@@ -66,13 +67,19 @@ impl OverlayHandle {
         self.0.state()
     }
 
-    /// What the proxy of this node needs of `state`, with the tasks that this node has in rotation now.
-    pub fn ingress(&self, state: &NetState) -> IngressState {
-        let Some(own) = &state.proxy.own else { return IngressState::default() };
+    /// What the proxy of this node needs of `state`, with the tasks that this node has in rotation now. `None`: it
+    /// is the same as in the last call with this `basis`.
+    pub fn ingress(&self, state: &NetState, basis: &mut IngressBasis) -> Option<IngressState> {
+        let Some(own) = &state.proxy.own else {
+            *basis = IngressBasis::default();
+            return Some(IngressState::default());
+        };
         let (suspects, leased) = self.0.doubts();
         let outlook = Outlook { node_id: own.id, suspects: &suspects, leased };
-        let routing = ingress::state(state, &own.settings, outlook);
-        IngressState { is_out_of_service: own.is_out_of_service, ..routing }
+        basis.advance(state, outlook).then(|| {
+            let routing = ingress::state(state, &own.settings, outlook);
+            IngressState { is_out_of_service: own.is_out_of_service, ..routing }
+        })
     }
 
     /// The peers that do not answer this node's probes. [`Self::rounds`] yields when they change.

@@ -2,11 +2,52 @@
 
 use crate::probe::Outlook;
 use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, Silence};
-use shoal_model::netstate::{EndpointId, NetEndpoint, NetRouted, NetState};
+use shoal_model::netstate::{EndpointId, NetChange, NetEndpoint, NetKey, NetRouted, NetState};
 use shoal_model::route::ProxySettings;
 use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, ServiceId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the last state of a proxy was computed from. The default stands for no state.
+#[derive(Debug, Default)]
+pub struct IngressBasis {
+    net: NetState,
+    suspects: BTreeSet<NodeId>,
+    leased: bool,
+}
+
+impl IngressBasis {
+    /// Moves on to these inputs, and returns whether they may give another state. That costs as much as their changes.
+    pub(super) fn advance(&mut self, net: &NetState, outlook: Outlook<'_>) -> bool {
+        let now = Self { net: net.clone(), suspects: outlook.suspects.clone(), leased: outlook.leased };
+        let before = std::mem::replace(self, now);
+        let matters = |change: &NetChange| {
+            let key = match change {
+                NetChange::Put(record) => record.key(),
+                NetChange::Remove(key) => *key,
+            };
+            [&before.net, net].into_iter().any(|net| is_read(net, key, outlook))
+        };
+        before.suspects != self.suspects
+            || before.leased != self.leased
+            || before.net.proxy != net.proxy
+            || net.changes_since(&before.net).iter().any(matters)
+    }
+}
+
+/// Whether the record with that key has a part in the [`state`] of a proxy.
+fn is_read(net: &NetState, key: NetKey, outlook: Outlook<'_>) -> bool {
+    match key {
+        NetKey::Service(id) | NetKey::Routed(id) => net.routed.contains_key(&id),
+        NetKey::Endpoint(id) => net.endpoints.get(&id).is_some_and(|endpoint| {
+            endpoint.last_resort
+                || outlook.suspects.contains(&endpoint.node_id)
+                || endpoint.service.is_some_and(|(id, _)| net.routed.contains_key(&id))
+        }),
+        NetKey::Proxy(_) | NetKey::Routes(_) | NetKey::Site(_) => true,
+        NetKey::Node(_) | NetKey::Network(_) | NetKey::Lease(..) | NetKey::Daemon(_) => false,
+    }
+}
 
 pub(super) fn state(
     net: &NetState,
@@ -23,16 +64,10 @@ pub(super) fn state(
             state.routes.insert(key.clone(), ProxyRoute { auth_service_id, ..route.clone() });
         }
     }
-    let mut members: BTreeMap<ServiceId, Vec<&NetEndpoint>> = BTreeMap::new();
-    for endpoint in net.endpoints.values() {
-        if let Some((id, _)) = endpoint.service {
-            members.entry(id).or_default().push(endpoint);
-        }
-    }
     for (id, routed) in &net.routed {
         let on_partition =
             net.services.get(id).map_or(OnPartition::Keep, |service| service.on_partition);
-        let members = members.remove(id).unwrap_or_default();
+        let members = Vec::from_iter(net.endpoints.with_key(*id));
         state.services.insert(*id, backends(routed, on_partition, &members, outlook));
     }
     for site in net.proxy.sites.values() {
@@ -94,7 +129,6 @@ mod tests {
     use shoal_model::network::Endpoint;
     use shoal_model::route::{ForwardAuth, RouteOptions};
     use shoal_model::{NetworkId, TaskId};
-    use std::collections::BTreeSet;
 
     const CANARY: u8 = 4;
 
@@ -148,6 +182,35 @@ mod tests {
             let tasks = state.services[&ServiceId::from_bits(1)].tasks.iter();
             let tasks: Vec<_> = tasks.map(|task| (task.task_id.bits(), task.is_canary)).collect();
             assert_eq!(tasks, wanted, "{suspects:?}");
+        }
+    }
+
+    #[test]
+    fn the_state_is_computed_again_exactly_after_the_changes_that_alter_it() {
+        let other = |number, last_resort| {
+            let NetRecord::Endpoint(task) = task(number, true) else { unreachable!() };
+            let service = Some((ServiceId::from_bits(2), 1));
+            NetRecord::Endpoint(NetEndpoint { service, last_resort, ..task })
+        };
+        let (mut net, mut basis) = (NetState::default(), IngressBasis::default());
+        let mut last = IngressState::default();
+        for (record, suspect, wanted) in [
+            (routed(1, "shop"), 7, true),
+            (task(1, true), 7, true),
+            (other(5, false), 7, false),
+            (other(5, true), 7, true),
+            (other(5, false), 7, true),
+            (other(7, false), 7, true),
+            (other(6, false), 7, false),
+            (other(6, false), 8, true),
+            (routed(2, "other"), 8, true),
+        ] {
+            net.put(record.clone());
+            let suspects = &BTreeSet::from([NodeId::from_bits(suspect)]);
+            let outlook = Outlook { node_id: NodeId::from_bits(9), suspects, leased: true };
+            let now = state(&net, &ProxySettings::default(), outlook);
+            assert_eq!((basis.advance(&net, outlook), now != last), (wanted, wanted), "{record:?}");
+            last = now;
         }
     }
 

@@ -11,7 +11,7 @@ use shoal_model::ingress::{
 };
 use shoal_model::netstate::NetState;
 use shoal_model::survey::{Survey, SurveyAnswer};
-use shoal_overlay_net::OverlayHandle;
+use shoal_overlay_net::{IngressBasis, OverlayHandle};
 use shoal_transport::ca::site;
 use shoal_transport::files::pem;
 use std::collections::BTreeSet;
@@ -34,6 +34,8 @@ struct States {
     newest: Option<Arc<NetState>>,
     /// What the proxy is known to use.
     applied: Option<Arc<IngressState>>,
+    /// What `applied` was computed from, if there is one.
+    basis: IngressBasis,
 }
 
 impl Ingress {
@@ -60,7 +62,10 @@ impl Ingress {
 
     async fn apply(&self, states: &mut States) -> Result<(), SinkError> {
         let Some(newest) = &states.newest else { return Ok(()) };
-        let mut wanted = self.overlay.ingress(newest);
+        if states.applied.is_none() {
+            states.basis = IngressBasis::default();
+        }
+        let Some(mut wanted) = self.overlay.ingress(newest, &mut states.basis) else { return Ok(()) };
         if !wanted.routes.is_empty() {
             wanted.nameless_certificate.clone_from(self.nameless.get_or_init(nameless_certificate));
         }
