@@ -124,6 +124,11 @@ impl State {
             .map(|((_, address), service)| (*address, *service))
     }
 
+    /// The virtual addresses of a network as stretches (first, last) that don't touch, lowest first.
+    pub fn vip_stretches(&self, network: NetworkId) -> impl Iterator<Item = (u32, u32)> {
+        self.indexes.vip_stretches.of(network)
+    }
+
     /// The node that has an address in the mesh.
     pub fn mesh_holder(&self, address: IpAddr) -> Option<NodeId> {
         self.indexes.mesh.get(&address).copied()

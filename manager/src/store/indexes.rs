@@ -1,5 +1,6 @@
 //! Secondary indexes, derived from the objects alone.
 
+use super::stretches::Stretches;
 use imbl::{OrdMap, OrdSet};
 use shoal_model::digest::Digest;
 use shoal_model::id::{CredentialId, IdentityId};
@@ -105,6 +106,8 @@ pub(super) struct Indexes {
     /// Addresses of tasks and containers that may still run.
     pub(super) endpoints: OrdMap<(NetworkId, Ipv4Addr), EndpointId>,
     pub(super) vips: OrdMap<(NetworkId, Ipv4Addr), ServiceId>,
+    /// The keys of `vips`.
+    pub(super) vip_stretches: Stretches,
     /// Leased blocks by their first address: prefix length and holder.
     pub(super) blocks: OrdMap<(NetworkId, Ipv4Addr), (u8, NodeId)>,
     pub(super) leases_by_node: OrdSet<(NodeId, NetworkId)>,

@@ -28,6 +28,7 @@ mod rules;
 pub mod snapshot;
 mod spec_versions;
 mod state;
+mod stretches;
 mod table;
 mod tasks;
 #[cfg(test)]

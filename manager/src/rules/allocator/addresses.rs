@@ -196,8 +196,12 @@ struct Occupied {
 
 impl Occupied {
     fn add(&mut self, block: Ipv4Net) {
-        if self.stretches.insert(ends(block)) {
-            self.addresses += blocks::size(block);
+        self.add_stretch(ends(block));
+    }
+
+    fn add_stretch(&mut self, (first, last): (u32, u32)) {
+        if self.stretches.insert((first, last)) {
+            self.addresses += u64::from(last - first) + 1;
         }
     }
 
@@ -364,9 +368,7 @@ impl Book<'_> {
                 .for_each(|(block, _)| occupied.add(block));
             let drafted = leases.values().flat_map(|draft| &draft.blocks);
             drafted.for_each(|block| occupied.add(*block));
-            state
-                .vips_in(network.id, network.subnets.ipv4)
-                .for_each(|(address, _)| occupied.add(blocks::single(address)));
+            state.vip_stretches(network.id).for_each(|stretch| occupied.add_stretch(stretch));
             occupied
         })
     }

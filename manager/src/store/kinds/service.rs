@@ -27,6 +27,7 @@ impl Indexed for Service {
         }
         for vip in &self.vips {
             indexes.vips.insert((vip.network_id, vip.ipv4), self.id);
+            indexes.vip_stretches.insert(vip.network_id, vip.ipv4);
         }
         indexes.services_by_dns_name.insert((self.spec.name.to_ascii_lowercase(), self.id));
         if let Some(stack) = self.stack() {
@@ -53,6 +54,7 @@ impl Indexed for Service {
         }
         for vip in &self.vips {
             indexes.vips.remove(&(vip.network_id, vip.ipv4));
+            indexes.vip_stretches.remove(vip.network_id, vip.ipv4);
         }
         indexes.services_by_dns_name.remove(&(self.spec.name.to_ascii_lowercase(), self.id));
         if let Some(stack) = self.stack() {

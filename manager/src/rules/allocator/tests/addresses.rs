@@ -43,6 +43,22 @@ fn a_node_s_lease_starts_small_and_doubles() {
 }
 
 #[test]
+fn the_search_for_a_virtual_address_takes_a_step_for_each_gap_and_not_for_each_service() {
+    let mut fixture = fixture("10.1.0.0/16", 1);
+    let add = |fixture: &mut Fixture, number: u128| {
+        let spec = ServiceSpec { name: format!("s{number}"), ..in_network() };
+        fixture.add_service(number, spec).unwrap().vips[0].ipv4
+    };
+    let given = Vec::from_iter((0..40).map(|number| add(&mut fixture, number)));
+    assert_eq!(fixture.state.vip_stretches(NETWORK).count(), 1);
+    fixture.remove_service(20);
+    assert_eq!(fixture.state.vip_stretches(NETWORK).count(), 2);
+    assert_eq!(add(&mut fixture, 40), given[20]);
+    assert_eq!(add(&mut fixture, 41).to_bits(), given[39].to_bits() - 1);
+    assert_eq!(fixture.state.vip_stretches(NETWORK).count(), 1);
+}
+
+#[test]
 fn two_hundred_nodes_share_254_hosts() {
     let mut fixture = fixture("10.1.0.0/24", 200);
     for node in 1..=200 {
