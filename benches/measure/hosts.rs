@@ -116,6 +116,23 @@ impl Hosts {
         Ok(Api::new(self.host("manager1")?.dir.join("docker.sock")))
     }
 
+    /// Brings [`IMAGE`] to all hosts, which must have become a Swarm, and returns its id. Swarm asks a registry for every
+    /// task unless the image is named by its id, which must be the same on all nodes.
+    pub(crate) async fn bring_image_to_swarm(&self) -> Result<String> {
+        let bring = r#"export DOCKER_HOST="unix://$0"; cd "$1"
+            [ -e saved.tar ] || { docker import busybox.tar "$2" >/dev/null; docker save -o saved.tar "$2"; }
+            docker load -i saved.tar >/dev/null; docker images -q --no-trunc "$2""#;
+        let dir = &self.host("manager1")?.dir;
+        std::fs::write(dir.join("busybox.tar"), busybox_root())?;
+        let mut id = String::new();
+        for host in &self.cluster.state.hosts {
+            let socket = host.dir.join("docker.sock");
+            let [daemon, dir] = [&socket, dir].map(|path| path.display().to_string());
+            id = host.run(["sh", "-ec", bring, &daemon, &dir, IMAGE]).await?;
+        }
+        Ok(id.trim().to_owned())
+    }
+
     /// Brings an image to every node that is nothing but this program, and whose containers run the server of updates.
     pub(crate) async fn import_self(&self, image: &str) -> Result<()> {
         let archive = self.dir.path().join("self.tar");

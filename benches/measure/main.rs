@@ -17,6 +17,7 @@
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
 //! cargo xtask bench release [shoal|swarm] [TIMES]  from a changed line of a small site to its new answer
 //! cargo xtask bench lookups [SERVICES]  one of 3,000 services by its name, and the list of all
+//! cargo xtask bench creates [shoal|swarm] [SERVICES]  one create after another among 10 and 3,000 services, then their list
 //! cargo xtask bench access [ROUNDS]     a deployer's requests beside an admin's, with 1,000 grants; needs curl
 //! cargo xtask bench agents [AGENTS]     5,000 agents with 150,000 tasks but no containers; then the leader is killed
 //! cargo xtask bench idle [five|growing] CPU time of five idle nodes beside Swarm's, and of each of 5, 15 and 30
@@ -44,6 +45,7 @@ mod busy;
 #[expect(clippy::unwrap_used, reason = "shared with the tests; writes to memory only")]
 mod busybox;
 mod cluster;
+mod creates;
 mod dockerfile;
 mod failover;
 mod figures;
@@ -101,6 +103,7 @@ async fn main() -> Result<()> {
         "stack" => stack::measure(times).await?,
         "updates" => overlay::updates::measure(part, times).await?,
         "release" => overlay::release::measure(part, times).await?,
+        "creates" => creates::measure(part, times).await?,
         "lookups" => lookups::measure(times).await?,
         "agents" => agents::measure(times).await?,
         "idle" => idle::measure(part).await?,

@@ -49,23 +49,12 @@ async fn shoal(hosts: &Hosts, times: usize) -> Result<[Series; 2]> {
 
 async fn swarm(hosts: &mut Hosts, times: usize) -> Result<[Series; 2]> {
     hosts.become_swarm(NODES, "127.0.0.0/8").await?;
-    let mut nodes = Vec::new();
-    let mut id = String::new();
     let hosts = &*hosts;
-    let dir = &hosts.host("manager1")?.dir;
-    std::fs::write(dir.join("busybox.tar"), crate::busybox::busybox_root())?;
-    // Swarm asks a registry for every task unless the image is named by its id, which must be the same on all nodes.
-    let bring = r#"export DOCKER_HOST="unix://$0"; cd "$1"
-        [ -e saved.tar ] || { docker import busybox.tar "$2" >/dev/null; docker save -o saved.tar "$2"; }
-        docker load -i saved.tar >/dev/null; docker images -q --no-trunc "$2""#;
-    for host in &hosts.cluster.state.hosts {
-        let socket = host.dir.join("docker.sock");
-        let [daemon, dir] = [&socket, dir].map(|path| path.display().to_string());
-        id = host.run(["sh", "-ec", bring, &daemon, &dir, IMAGE]).await?;
-        nodes.push(Api::new(socket));
-    }
+    let id = hosts.bring_image_to_swarm().await?;
+    let all = hosts.cluster.state.hosts.iter();
+    let nodes = Vec::from_iter(all.map(|host| Api::new(host.dir.join("docker.sock"))));
     let daemon = format!("unix://{}", nodes[0].socket().display());
-    repeat(hosts, &nodes, id.trim(), times, &[], async |words| {
+    repeat(hosts, &nodes, &id, times, &[], async |words| {
         let client = ["docker", "-H", &daemon];
         Ok(hosts.host("manager1")?.run(client.iter().chain(words)).await.map(drop)?)
     })

@@ -76,6 +76,7 @@ usage: cargo xtask COMMAND
                    cluster [network], failover, floating, busy, run, dockerfile, images, overlay [traffic|rolling|requests|tables],
                    idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
+                   creates [shoal|swarm] [SERVICES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
   bench nomad [TIMES]
                    one node beside Nomad, at rest and starting tasks (installs it; needs dockerd)
@@ -487,7 +488,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
         | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" | "idle"
-        | "access" | "growth" | "floating" | "release" => {
+        | "access" | "creates" | "growth" | "floating" | "release" => {
             return run(report::measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),

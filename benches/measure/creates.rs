@@ -1,0 +1,87 @@
+//! One `create` after another on an overlay that every node has a task in, and the list of all services right afterwards.
+//!
+//! The new services have no tasks. Shoal's have virtual addresses. Swarm's have none, since those need IPVS in the kernel.
+
+use crate::api::{Api, Sleepers, list};
+use crate::figures::record_time;
+use crate::hosts::{Hosts, IMAGE};
+use crate::series::Series;
+use anyhow::{Result, ensure};
+use hyper::Method;
+use serde_json::{Value, json};
+use std::time::Instant;
+
+const NODES: u8 = 5;
+const NETWORK: &str = "wide";
+/// The services that are there before the first and before the second series.
+const FEW: usize = 10;
+const MANY: usize = 3_000;
+/// The lengths of the series.
+const CREATES: usize = 100;
+const LISTS: usize = 9;
+
+/// `only` names one side. Without it, Swarm is measured too if dockerd is installed.
+pub(crate) async fn measure(only: Option<&str>, many: Option<usize>) -> Result<()> {
+    let many = many.unwrap_or(MANY).max(FEW + CREATES);
+    let has_swarm = only == Some("swarm") || std::path::Path::new("/usr/sbin/dockerd").exists();
+    let rows = [
+        format!("create among {FEW}"),
+        format!("create among {many}"),
+        format!("list {many} with status"),
+    ];
+    println!("min / median / max; {NODES} nodes, one of them a manager");
+    for who in ["shoal", "swarm"] {
+        if only.is_some_and(|only| only != who) || (who == "swarm" && !has_swarm) {
+            continue;
+        }
+        let mut hosts = Hosts::start(1, NODES - 1).await?;
+        let outcome = match who {
+            "shoal" => shoal(&hosts, many).await,
+            _ => swarm(&mut hosts, many).await,
+        };
+        for (what, series) in rows.iter().zip(hosts.finish(outcome).await?) {
+            println!("{what:<22} {who} {series}");
+            record_time(what, who, series.median())?;
+        }
+    }
+    Ok(())
+}
+
+async fn shoal(hosts: &Hosts, many: usize) -> Result<[Series; 3]> {
+    hosts.join().await?;
+    series(&hosts.api("manager1")?, IMAGE, "vip", many).await
+}
+
+async fn swarm(hosts: &mut Hosts, many: usize) -> Result<[Series; 3]> {
+    let api = hosts.become_swarm(NODES, "127.0.0.0/8").await?;
+    series(&api, &hosts.bring_image_to_swarm().await?, "dnsrr", many).await
+}
+
+async fn series(api: &Api, image: &str, endpoint: &str, many: usize) -> Result<[Series; 3]> {
+    let addresses = json!({ "Config": [{ "Subnet": "10.200.0.0/16" }] });
+    api.create_network_as(&json!({ "Name": NETWORK, "Driver": "overlay", "IPAM": addresses }))
+        .await?;
+    let network = Some((NETWORK, endpoint));
+    api.run_service(&Sleepers { network, ..Sleepers::new("anchor", image, NODES.into()) }).await?;
+    let [mut among_few, mut among_many, mut listed] = [const { Series::new() }; 3];
+    for number in 1..many + CREATES {
+        let name = format!("s{number}");
+        let start = Instant::now();
+        api.create_service(&Sleepers { network, ..Sleepers::new(&name, image, 0) }).await?;
+        if number >= many {
+            among_many.push(start.elapsed());
+        } else if (FEW..FEW + CREATES).contains(&number) {
+            among_few.push(start.elapsed());
+        }
+    }
+    let mut body = hyper::body::Bytes::new();
+    for _ in 0..LISTS {
+        let start = Instant::now();
+        body = api.bytes(Method::GET, "/v1.41/services?status=true", &Value::Null).await?;
+        listed.push(start.elapsed());
+    }
+    let services: Value = serde_json::from_slice(&body)?;
+    let with_status = list(&services).iter().filter(|it| it["ServiceStatus"].is_object()).count();
+    ensure!(with_status == many + CREATES, "only {with_status} services are listed with a status");
+    Ok([among_few, among_many, listed])
+}
