@@ -7,7 +7,7 @@ use crate::convert::service::{self, ServiceDetail};
 use crate::convert::service_spec;
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
-use crate::json::Json;
+use crate::json::{self, Json};
 use crate::request::{Filters, Params, labels_match, passes};
 use crate::state::Api;
 use axum::extract::{Path, State};
@@ -47,12 +47,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["id", "label", "mode", "name", "runtime"])?;
     let detail = ServiceDetail { defaults: false, ..detail(&params) };
     let services = cluster::services(&api).await?;
-    let services: Vec<_> = services
-        .iter()
-        .filter(|view| matches(view, &filters))
-        .map(|view| service::write(view, detail))
-        .collect();
-    Ok(Json(services).into_response())
+    let shown = services.iter().filter(|view| matches(view, &filters));
+    Ok(json::array(shown.map(|view| service::write(view, detail))))
 }
 
 fn detail(params: &Params) -> ServiceDetail {
@@ -65,9 +61,8 @@ fn detail(params: &Params) -> ServiceDetail {
 
 fn matches(view: &ServiceView, filters: &Filters) -> bool {
     let service = &view.service;
-    let id = service.id.to_string();
     let mode = service.spec.mode_name();
-    passes(filters, "id", |value| id.starts_with(value))
+    passes(filters, "id", |value| service.id.to_string().starts_with(value))
         && passes(filters, "name", |value| service.spec.name.starts_with(value))
         && passes(filters, "mode", |value| mode == value)
         && passes(filters, "runtime", |value| value == "container")
