@@ -1,4 +1,4 @@
-//! Answers: one frame, or a list in pages.
+//! Answers: one frame, or a list. A list from another manager comes in pages.
 
 use shoal_model::control::ControlResponse;
 use shoal_model::rpc::{ErrorCode, RpcError};

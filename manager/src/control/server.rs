@@ -93,7 +93,13 @@ async fn reply(answer: Result<Answer, RpcError>, mut stream: RpcStream) -> Resul
     match answer {
         Ok(mut answer) => {
             while let Some(frame) = answer.next().await {
-                stream.send(&frame).await?;
+                let pages = match frame {
+                    Ok(frame) => frame.into_pages().into_iter().map(Ok).collect(),
+                    Err(error) => vec![Err(error)],
+                };
+                for page in pages {
+                    stream.send(&page).await?;
+                }
             }
             stream.finish().await
         }

@@ -419,23 +419,33 @@ async fn a_manager_that_is_forced_to_leave_is_known_to_have_left() {
 }
 
 #[tokio::test]
-async fn long_lists_come_in_pages() {
+async fn long_lists_come_in_pages_only_if_they_leave_the_process() {
     let world = World::new();
     world.create(spec("web")).await.unwrap();
     world.make_tasks(PAGE_ITEMS_MAX as u128 + 1);
     let request = ListTasks { service_id: Some(ID), node_id: None, with_one_offs: false };
-    let answer = world.api.answer(NodeId::from_bits(1), request.into()).await.unwrap();
-    let frames = answer.collect().await.unwrap();
-    let sizes: Vec<_> = frames
-        .iter()
-        .map(|frame| match frame {
-            ControlResponse::Tasks(tasks) => tasks.len(),
-            other => {
-                assert_eq!(*other, ControlResponse::End);
-                0
-            }
-        })
-        .collect();
+    let request: shoal_model::control::ControlRequest = request.into();
+    let size = |frame: ControlResponse| match frame {
+        ControlResponse::Tasks(tasks) => tasks.len(),
+        other => {
+            assert_eq!(other, ControlResponse::End);
+            0
+        }
+    };
+    let local = world.api.answer(NodeId::from_bits(1), request.clone()).await.unwrap();
+    let frames = local.collect().await.unwrap();
+    assert_eq!(Vec::from_iter(frames.into_iter().map(size)), [PAGE_ITEMS_MAX + 1, 0]);
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let [mut near, far] = [near, far].map(|end| {
+        let (read, write) = tokio::io::split(end);
+        RpcStream::new(Box::new(read), Box::new(write))
+    });
+    near.send(&request).await.unwrap();
+    world.api.serve(NodeId::from_bits(1), far).await.unwrap();
+    let mut sizes = Vec::new();
+    while let Some(frame) = near.recv::<Result<ControlResponse, RpcError>>().await.unwrap() {
+        sizes.push(size(frame.unwrap()));
+    }
     assert_eq!(sizes, [PAGE_ITEMS_MAX, 1, 0]);
 }
 

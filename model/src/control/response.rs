@@ -24,7 +24,7 @@ use crate::volume::restore::RestoreAnswer;
 use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of items in one frame of a list.
+/// Maximum number of items in one frame of a list that is sent to another node.
 pub const PAGE_ITEMS_MAX: usize = 500;
 
 /// A page that holds this many encoded bytes is closed, so that no frame passes the transport's bound.
@@ -136,20 +136,22 @@ impl Response for () {
     }
 }
 
-/// Pairs a type with the variant of [`ControlResponse`] that carries it.
-macro_rules! response {
-    ($variant:ident(Vec<$item:ty>)) => {
-        impl Response for Vec<$item> {
+/// Pairs each type of list with the variant of [`ControlResponse`] that carries its items.
+macro_rules! lists {
+    ($($variant:ident($item:ty),)*) => {
+        $(impl Response for Vec<$item> {
             const IS_LIST: bool = true;
 
             fn into_frames(self) -> Vec<ControlResponse> {
-                pages(self, ControlResponse::$variant)
+                let items = (!self.is_empty()).then_some(ControlResponse::$variant(self));
+                items.into_iter().chain([ControlResponse::End]).collect()
             }
 
             fn from_frames(frames: Vec<ControlResponse>) -> Result<Self, RpcError> {
                 let mut items = Self::new();
                 for frame in frames {
                     match frame {
+                        ControlResponse::$variant(page) if items.is_empty() => items = page,
                         ControlResponse::$variant(mut page) => items.append(&mut page),
                         ControlResponse::End => break,
                         _ => return Err(mismatch(stringify!($variant))),
@@ -157,8 +159,23 @@ macro_rules! response {
                 }
                 Ok(items)
             }
+        })*
+
+        impl ControlResponse {
+            /// Splits a list into frames that the transport takes. That encodes each item, so an answer that stays in
+            /// its process is not split.
+            pub fn into_pages(self) -> Vec<Self> {
+                match self {
+                    $(Self::$variant(items) => pages(items, Self::$variant),)*
+                    whole => vec![whole],
+                }
+            }
         }
     };
+}
+
+/// Pairs any other type with the variant of [`ControlResponse`] that carries it.
+macro_rules! response {
     ($variant:ident(Box<$type:ty>)) => {
         response!($variant($type), *);
     };
@@ -202,43 +219,22 @@ impl Response for Cluster {
 
 response!(BackupCredentials(Box<Credentials>));
 response!(Restores(Box<RestoreAnswer>));
-response!(Providers(Vec<crate::access::oidc::Provider>));
 response!(ProviderLogin(crate::access::oidc::ProviderLogin));
-response!(Receivers(Vec<Receiver>));
-response!(Allowances(Vec<Allowance>));
-response!(Silences(Vec<Silence>));
-response!(Routes(Vec<RouteView>));
-response!(Certificates(Vec<Certificate>));
 response!(Issuers(Box<Issuers>));
 response!(Node(Box<NodeView>));
-response!(Nodes(Vec<NodeView>));
 response!(Service(Box<ServiceView>));
-response!(Services(Vec<ServiceView>));
 response!(ServiceCreated(ServiceId));
 response!(Task(Box<Task>));
-response!(Tasks(Vec<Task>));
 response!(Explanation(Box<Explanation>));
 response!(Volume(Box<Volume>));
 response!(SecretFound(SecretId));
-response!(Volumes(Vec<Volume>));
 response!(Network(Box<NetworkView>));
-response!(Networks(Vec<NetworkView>));
 response!(NetworkCreated(NetworkId));
 response!(Attached(Box<Attachment>));
-response!(NetworkCheck(Vec<NodeNetworkView>));
-response!(Secrets(Vec<Secret>));
-response!(Plans(Vec<ServicePlan>));
 response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
-response!(Previews(Vec<PreviewView>));
-response!(LockedStacks(Vec<LockedStack>));
-response!(Stacks(Vec<StackSummary>));
-response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
-response!(Warnings(Vec<String>));
-response!(LabelRoutes(Vec<LabelRoute>));
-response!(BuildPlans(Vec<BuildPlan>));
 response!(Review(Box<Review>));
 response!(Entrance(Box<EntranceView>));
 response!(LeaveProgress(LeaveProgress));
@@ -246,7 +242,31 @@ response!(DnsRecords(Box<RecordsView>));
 response!(Replacement(Box<Replacement>));
 response!(AccessPort(Box<crate::access::port::PortView>));
 response!(Identity(Box<IdentityView>));
-response!(Identities(Vec<IdentityView>));
+
+lists! {
+    Providers(crate::access::oidc::Provider),
+    Receivers(Receiver),
+    Allowances(Allowance),
+    Silences(Silence),
+    Routes(RouteView),
+    Certificates(Certificate),
+    Nodes(NodeView),
+    Services(ServiceView),
+    Tasks(Task),
+    Volumes(Volume),
+    Networks(NetworkView),
+    NetworkCheck(NodeNetworkView),
+    Secrets(Secret),
+    Plans(ServicePlan),
+    Previews(PreviewView),
+    LockedStacks(LockedStack),
+    Stacks(StackSummary),
+    StackItems(Item),
+    Warnings(String),
+    LabelRoutes(LabelRoute),
+    BuildPlans(BuildPlan),
+    Identities(IdentityView),
+}
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();
@@ -264,7 +284,6 @@ fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Ve
     if !open.is_empty() {
         frames.push(page(open));
     }
-    frames.push(ControlResponse::End);
     frames
 }
 
@@ -291,7 +310,8 @@ mod tests {
     fn list_is_read_back_from_all_its_pages() {
         for (len, frames_len) in [(0, 1), (PAGE_ITEMS_MAX, 2), (PAGE_ITEMS_MAX + 1, 3)] {
             let tasks: Vec<_> = (0..).map(TaskId::from_bits).map(testing::task).take(len).collect();
-            let frames = tasks.clone().into_frames();
+            let whole = tasks.clone().into_frames();
+            let frames = Vec::from_iter(whole.into_iter().flat_map(ControlResponse::into_pages));
             assert_eq!(frames.len(), frames_len);
             assert_eq!(Response::from_frames(frames), Ok(tasks));
         }
