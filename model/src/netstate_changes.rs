@@ -55,7 +55,11 @@ impl NetState {
             let containers = changed.filter(|endpoint| endpoint.service.is_none());
             let routed = services.iter().filter_map(|id| state.routed.get(id));
             Self {
-                services: services.iter().filter_map(|id| state.services.get(id)).cloned().collect(),
+                services: services
+                    .iter()
+                    .filter_map(|id| state.services.get(id))
+                    .cloned()
+                    .collect(),
                 routed: routed.map(|routed| (routed.id, routed.clone())).collect(),
                 endpoints: tasks.chain(containers).cloned().collect(),
                 ..state.clone()

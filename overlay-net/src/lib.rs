@@ -68,7 +68,7 @@ pub use mesh::WireGuardChoice;
 pub use metrics::OverlayMetrics;
 pub use nft::NftError;
 pub use overlay::{
-    ATTACH_WAIT, IngressBasis, OverlayAttach, OverlayAttached, OverlayError, OverlayHandle, OverlayInterface,
-    OverlayOptions,
+    ATTACH_WAIT, IngressBasis, OverlayAttach, OverlayAttached, OverlayError, OverlayHandle,
+    OverlayInterface, OverlayOptions,
 };
 pub use socket::Transport;

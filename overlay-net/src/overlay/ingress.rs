@@ -19,7 +19,8 @@ pub struct IngressBasis {
 impl IngressBasis {
     /// Moves on to these inputs, and returns whether they may give another state. That costs as much as their changes.
     pub(super) fn advance(&mut self, net: &NetState, outlook: Outlook<'_>) -> bool {
-        let now = Self { net: net.clone(), suspects: outlook.suspects.clone(), leased: outlook.leased };
+        let now =
+            Self { net: net.clone(), suspects: outlook.suspects.clone(), leased: outlook.leased };
         let before = std::mem::replace(self, now);
         let matters = |change: &NetChange| {
             let key = match change {

@@ -178,7 +178,11 @@ pub(super) fn define_sets(sets: &mut Sets) {
 ///
 /// The chain goes from the last place to the first, and takes the backend at place `n`, if there is one, with a
 /// probability of 1/n. That gives each backend the same share, though no rule knows how many there are.
-pub(super) fn add_shared_chain(family: Family, container_prefix: &str, chains: &mut Chains) -> Rule {
+pub(super) fn add_shared_chain(
+    family: Family,
+    container_prefix: &str,
+    chains: &mut Chains,
+) -> Rule {
     let named = |name: &str| format!("{name}{}", family.suffix());
     let of_family = || Rule::default().family(family);
     let to_backend = |rule: Rule, place: u32| {
@@ -207,7 +211,10 @@ pub(super) fn add_shared_chain(family: Family, container_prefix: &str, chains: &
 }
 
 fn refusals() -> [Rule; 2] {
-    [Rule::default().protocol(6).count("refused").resets(), Rule::default().count("refused").refuses()]
+    [
+        Rule::default().protocol(6).count("refused").resets(),
+        Rule::default().count("refused").refuses(),
+    ]
 }
 
 fn add_port(

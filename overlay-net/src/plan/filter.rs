@@ -241,7 +241,8 @@ fn net(text: &str) -> IpNet {
 fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const DNAT: i32 = -100;
     const SNAT: i32 = 100;
-    let [v4, v6] = Family::BOTH.map(|family| balance::add_shared_chain(family, &names.container_prefix, chains));
+    let [v4, v6] = Family::BOTH
+        .map(|family| balance::add_shared_chain(family, &names.container_prefix, chains));
     let at = (ChainKind::Nat, ChainHook::Prerouting, DNAT);
     let mut rules = vec![v4, v6, balance::not_to_forged_loopback(), balance::to_published()];
     let mesh = input.own_node().map(|node| node.mesh);

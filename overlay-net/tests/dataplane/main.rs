@@ -334,10 +334,10 @@ fn a_service_without_backends_refuses_at_once() {
 fn ports_are_published_where_and_for_whom_the_user_says() {
     let mut web = Web::new();
     web.change_service(|service| {
-    service.ports[0].addrs = vec!["192.168.77.1/32".parse().unwrap()];
-    service.ports[1].allow =
-        vec!["192.168.77.9/32".parse().unwrap(), "192.168.0.0/16".parse().unwrap()];
-});
+        service.ports[0].addrs = vec!["192.168.77.1/32".parse().unwrap()];
+        service.ports[1].allow =
+            vec!["192.168.77.9/32".parse().unwrap(), "192.168.0.0/16".parse().unwrap()];
+    });
     web.apply();
     let outsider = web.outsider();
     ask(&outsider, web.hosts[0].wire(), 80).unwrap();

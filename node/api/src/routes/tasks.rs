@@ -5,7 +5,7 @@ use crate::cluster;
 use crate::convert::task as convert;
 use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
-use crate::json::Json;
+use crate::json::{self, Json};
 use crate::request::{Filters, Params, labels_match, passes};
 use crate::state::Api;
 use crate::task_list::{self, Row};
@@ -79,7 +79,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let networks = networks_of(&api, &tasks).await?;
     // Only the progress display of Docker's client sends this filter. It counts the slots and nodes of all rows.
     let has_history = !filters.contains_key("_up-to-date");
-    let tasks: Vec<_> = tasks
+    let shown = tasks
         .into_iter()
         .filter(|task| services.as_ref().is_none_or(|ids| ids.contains(&task.service_id)))
         .filter(|task| {
@@ -87,9 +87,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
         })
         .flat_map(task_list::rows)
         .filter(|row| (has_history || row.origin.is_none()) && matches(&row.task, &filters))
-        .map(|row| written(&row, &networks))
-        .collect();
-    Ok(Json(tasks).into_response())
+        .map(|row| written(&row, &networks));
+    Ok(json::array(shown))
 }
 
 fn written(row: &Row, networks: &BTreeMap<NetworkId, Network>) -> wire::Task {

@@ -65,7 +65,9 @@ impl Ingress {
         if states.applied.is_none() {
             states.basis = IngressBasis::default();
         }
-        let Some(mut wanted) = self.overlay.ingress(newest, &mut states.basis) else { return Ok(()) };
+        let Some(mut wanted) = self.overlay.ingress(newest, &mut states.basis) else {
+            return Ok(());
+        };
         if !wanted.routes.is_empty() {
             wanted.nameless_certificate.clone_from(self.nameless.get_or_init(nameless_certificate));
         }
