@@ -152,9 +152,9 @@ const PACKAGES: &[(&str, &str)] = &[
     ("python3-psycopg", "/usr/lib/python3/dist-packages/psycopg"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
 ];
-/// What the machine of `guest` is made with.
+/// What the machine of `guest` is made with, and what its backups need.
 const GUEST_PACKAGES: &[(&str, &str)] =
-    &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod")];
+    &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod"), ("restic", "restic")];
 /// What the profiles of CI need besides.
 const CI_PACKAGES: &[(&str, &str)] = &[
     ("knot", "knotd"),
