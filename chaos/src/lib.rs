@@ -8,6 +8,7 @@
 //!
 //! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has recovered.
 //! * [`simulate_days`]: a year without faults, in which nothing may grow or expire.
+//! * [`simulate_wrong_clocks`]: releases during which clocks jump by a day.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
 //! * [`checks`]: conditions that must hold at every instant, or at the end.
 //! * [`Milestone`]: what every run must reach.
@@ -55,4 +56,4 @@ pub use register::Register;
 pub use simulation::{Failure, Summary, simulate};
 pub use trace::Trace;
 pub use world::{CANDIDATES, NODES, World};
-pub use year::simulate_days;
+pub use year::{simulate_days, simulate_wrong_clocks};

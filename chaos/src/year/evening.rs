@@ -46,6 +46,15 @@ pub(super) fn breaches(world: &World, day: u64) -> Vec<(&'static str, String)> {
     evening.breaches
 }
 
+/// The containers of a service that have ever started, and those that run now.
+pub(super) fn containers_of(world: &World, state: &State, name: &str) -> (u64, u64) {
+    let Some(service) = state.service_by_name(name) else { return (0, 0) };
+    let engines = || world.machines().map(|(_, machine)| &machine.engine);
+    let containers = engines().flat_map(|engine| engine.containers());
+    let running = containers.filter(|one| one.service_id == service.id && one.is_running());
+    (engines().map(|engine| engine.starts_of(service.id)).sum(), running.count() as u64)
+}
+
 struct Evening<'a> {
     world: &'a World,
     state: &'a State,
@@ -103,16 +112,8 @@ impl Evening<'_> {
             ("shop_migrate", (day + 1, 0)),
             ("shop_report", (day, 0)),
         ];
-        let seen = expected.map(|(name, _)| (name, self.containers_of(name)));
+        let seen = expected.map(|(name, _)| (name, containers_of(self.world, state, name)));
         self.require("only a release or a schedule starts a container", seen == expected, seen);
-    }
-
-    fn containers_of(&self, name: &str) -> (u64, u64) {
-        let Some(service) = self.state.service_by_name(name) else { return (0, 0) };
-        let engines = || self.world.machines().map(|(_, machine)| &machine.engine);
-        let containers = engines().flat_map(|engine| engine.containers());
-        let running = containers.filter(|one| one.service_id == service.id && one.is_running());
-        (engines().map(|engine| engine.starts_of(service.id)).sum(), running.count() as u64)
     }
 
     fn check_nodes(&mut self) {

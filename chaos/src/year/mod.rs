@@ -5,12 +5,13 @@
 //! leader's loops. A timer that merely sleeps sees only the stretches, which add up to about four hours.
 //!
 //! `shop` has the stacks, and `team` what people do each day. `evening` has what must hold when a day ends, and `growth`
-//! measures and judges the sizes.
+//! measures and judges the sizes. `wrong_clocks` is a short run of the same shop, with clocks that jump.
 
 mod evening;
 mod growth;
 mod shop;
 mod team;
+mod wrong_clocks;
 
 use crate::simulation::{Failure, data_roots, network};
 use crate::world::{CLIENT, World, host};
@@ -49,6 +50,29 @@ struct Diary {
 /// # Errors
 /// Something has grown, has expired, was not done, or has restarted without a cause.
 pub fn simulate_days(seed: u64, days: u64, trace: Trace) -> Result<String, Failure> {
+    let diary = Arc::new(Mutex::new(Diary::default()));
+    let mut what = run(seed, trace, |world| live(world, days, Arc::clone(&diary)))?;
+    let diary = diary.lock();
+    what.extend(diary.breaches.values().cloned());
+    what.extend(diary.growth.findings());
+    if what.is_empty() { Ok(diary.growth.to_string()) } else { Err(Failure { seed, what }) }
+}
+
+/// Runs the shop while wall clocks jump by a day.
+///
+/// # Errors
+/// A release has not completed, or a container has stopped without one.
+pub fn simulate_wrong_clocks(seed: u64, trace: Trace) -> Result<(), Failure> {
+    let what = run(seed, trace, wrong_clocks::live)?;
+    if what.is_empty() { Ok(()) } else { Err(Failure { seed, what }) }
+}
+
+/// Runs the cluster until `life` has ended. Returns what went wrong.
+fn run<F: Future<Output = turmoil::Result> + 'static>(
+    seed: u64,
+    trace: Trace,
+    life: impl FnOnce(World) -> F,
+) -> Result<Vec<String>, Failure> {
     let folder = data_roots(seed)?;
     let world = World::new(seed, trace, folder.path());
     // Every wait of a day has a limit of its own.
@@ -57,9 +81,8 @@ pub fn simulate_days(seed: u64, days: u64, trace: Trace) -> Result<String, Failu
         let world = world.clone();
         sim.host(host(number), move || run_node(world.clone(), number));
     }
-    let diary = Arc::new(Mutex::new(Diary::default()));
-    sim.client(CLIENT, live(world.clone(), days, Arc::clone(&diary)));
-    let mut what = loop {
+    sim.client(CLIENT, life(world.clone()));
+    let what = loop {
         let outcome = sim.step();
         let now = sim.elapsed();
         world.trace().set_now(now);
@@ -73,10 +96,7 @@ pub fn simulate_days(seed: u64, days: u64, trace: Trace) -> Result<String, Failu
             Ok(_) => break violations,
         }
     };
-    let diary = diary.lock();
-    what.extend(diary.breaches.values().cloned());
-    what.extend(diary.growth.findings());
-    if what.is_empty() { Ok(diary.growth.to_string()) } else { Err(Failure { seed, what }) }
+    Ok(what)
 }
 
 async fn run_node(world: World, number: u64) -> turmoil::Result {

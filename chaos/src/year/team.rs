@@ -33,11 +33,10 @@ impl Team {
     }
 
     pub(super) async fn work(&mut self, day: u64) {
-        self.day = day;
         if day == 0 {
             self.begin().await;
         }
-        self.deploy(SHOP, Release { stack: SHOP, day }.shop(), None).await;
+        self.release(day).await;
         self.leave_things_to_expire().await;
         if day.is_multiple_of(7) {
             let stack = &format!("preview{day:03}");
@@ -54,6 +53,12 @@ impl Team {
         if day % 30 == 6 {
             self.restart(day / 30 % NODES + 1).await;
         }
+    }
+
+    /// Deploys that day's version of the shop, and waits for the end.
+    pub(super) async fn release(&mut self, day: u64) {
+        self.day = day;
+        self.deploy(SHOP, Release { stack: SHOP, day }.shop(), None).await;
     }
 
     async fn begin(&mut self) {

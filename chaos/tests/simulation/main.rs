@@ -10,7 +10,7 @@
 mod entropy;
 
 use parking_lot::Mutex;
-use shoal_chaos::{Failure, Trace, simulate, simulate_days};
+use shoal_chaos::{Failure, Trace, simulate, simulate_days, simulate_wrong_clocks};
 use std::ops::Range;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -95,6 +95,12 @@ fn in_a_year_nothing_grows_expires_or_restarts() {
     let seed = chosen_seed().unwrap_or(1);
     let days = std::env::var("SHOAL_DAYS").map_or(365, |text| text.parse().unwrap());
     println!("{}", run(move |trace| simulate_days(seed, days, trace)));
+}
+
+#[test]
+fn clocks_that_jump_by_a_day_stop_no_task_and_hold_up_no_release() {
+    let seed = chosen_seed().unwrap_or(1);
+    run(move |trace| simulate_wrong_clocks(seed, trace));
 }
 
 fn spawn(seed: u64) -> Child {
