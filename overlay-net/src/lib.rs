@@ -34,6 +34,8 @@
 //!   its origin or, for a floating address, by its metric. Only such objects are ever deleted.
 //! * Applying a plan a second time changes nothing.
 //! * Planning only the services that have changed (`NetState::changed_parts`) gives the same result as planning all.
+//! * A change of a service adds no rule and no chain, unless the service publishes a port, is sticky or has very many
+//!   tasks. For each of those the kernel validates the whole table (`plan/balance.rs`).
 //! * The node of a task checks every packet that another node sends to that task (`plan/entrances.rs`). It does not
 //!   rely on the sender's checks.
 //! * The copy of the host's firewall is written before any table that publishes a port.
