@@ -91,6 +91,11 @@ pub struct EndpointOptions {
     pub silence_max: Duration,
     /// Longest wait for the first answer of a peer that is dialled. The rest of the handshake may take three times as long.
     pub dial_timeout: Duration,
+    /// A connection that this endpoint has dialled is closed once it has carried no call for this long, or at most twice
+    /// as long.
+    pub unused_max: Duration,
+    /// Whether connections to managers stay open without calls, so that an election need not wait for a handshake.
+    pub keeps_managers: bool,
     /// Both ends of a connection search for the largest packet that gets through, up to this size in bytes.
     pub packet_bytes_max: u16,
     /// Maximum bytes in flight on one stream.
@@ -114,6 +119,8 @@ impl EndpointOptions {
             slowdown_max: SLOWDOWN_MAX,
             silence_max: Duration::from_secs(1),
             dial_timeout: Duration::from_secs(1),
+            unused_max: Duration::from_secs(60),
+            keeps_managers: true,
             packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 4 << 20,
             manager: PeerLimits { streams_max: 4096, window_bytes: 64 << 20 },
@@ -125,7 +132,13 @@ impl EndpointOptions {
     /// Returns the options for a node's own calls, such as its session. The search for a packet size is left out: it
     /// takes some 150 packets for each connection, and thousands of nodes may connect at once.
     pub fn outgoing() -> Self {
-        Self { packet_bytes_max: PACKET_BYTES_MIN, ..Self::control() }
+        Self {
+            packet_bytes_max: PACKET_BYTES_MIN,
+            // The search for the leader leaves a connection to every manager.
+            unused_max: Duration::from_secs(5),
+            keeps_managers: false,
+            ..Self::control()
+        }
     }
 
     /// Returns the options for blobs, logs and volumes: there are few streams, with much data in flight.
@@ -136,6 +149,8 @@ impl EndpointOptions {
             slowdown_max: 1,
             silence_max: Duration::from_secs(5),
             dial_timeout: Duration::from_secs(3),
+            unused_max: Duration::from_secs(60),
+            keeps_managers: false,
             packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 8 << 20,
             manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
@@ -365,7 +380,10 @@ impl Endpoint {
         }
         // With the small window of an unauthenticated peer, one answer that is not read would hold up all others.
         connection.set_receive_window(VarInt::from_u32(self.0.options.manager.window_bytes));
+        let is_kept = self.0.options.keeps_managers && peer.role == NodeRole::Manager;
         Ok(Link {
+            unused_max: (!is_kept).then_some(self.0.options.unused_max),
+            users: Arc::default(),
             budget: (peer.role == NodeRole::Worker).then(Budget::of_worker),
             connection,
             peer,
@@ -509,7 +527,7 @@ impl Connector for Endpoint {
             }
             match link.connection.open_bi().await {
                 Ok((send, recv)) => {
-                    let stream = RpcStream::caller(Box::new(recv), Box::new(send), method);
+                    let stream = RpcStream::caller(link.in_use(recv), link.in_use(send), method);
                     let limits = link.budget.map(CallLimits::for_answers);
                     return Ok(stream.with_limits(limits));
                 }

@@ -1,4 +1,6 @@
 //! Outgoing connections: one per address, dialled by one caller at a time.
+//!
+//! A connection that carries no calls is closed after a while. Its keep-alives would wake both nodes for ever.
 
 use crate::identity::{Identity, PeerIdentity};
 use crate::limits::Budget;
@@ -7,9 +9,13 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use std::collections::HashMap;
 use std::future::Future;
+use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 /// Slots kept before those without a live connection are forgotten.
@@ -24,6 +30,51 @@ pub(crate) struct Link {
     pub(crate) shown: Identity,
     /// The memory budget for the peer's answers, if it is a worker.
     pub(crate) budget: Option<Budget>,
+    /// How long it stays open without a call. `None`: for ever.
+    pub(crate) unused_max: Option<Duration>,
+    /// Each clone of the link and each half of a call holds a reference.
+    pub(crate) users: Arc<()>,
+}
+
+impl Link {
+    /// Makes the connection count as used for as long as this half of a call exists.
+    pub(crate) fn in_use<T>(&self, half: T) -> Box<InUse<T>> {
+        Box::new(InUse { half, _user: Arc::clone(&self.users) })
+    }
+}
+
+/// See [`Link::in_use`].
+pub(crate) struct InUse<T> {
+    half: T,
+    _user: Arc<()>,
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for InUse<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_read(context, buffer)
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for InUse<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.half).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_shutdown(context)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +135,10 @@ impl Pool {
             Ok(link) => {
                 state.link = Some(link.clone());
                 state.failure = None;
+                if let Some(unused_max) = link.unused_max {
+                    let (slot, users) = (Arc::downgrade(&slot), Arc::downgrade(&link.users));
+                    shoal_spawn::spawn(close_when_unused(slot, users, unused_max));
+                }
             }
             Err(err) => {
                 state.link = None;
@@ -117,6 +172,24 @@ impl Pool {
         let slot = Arc::<Slot>::default();
         slots.insert(addr, Arc::clone(&slot));
         slot
+    }
+}
+
+/// Takes a link out of its slot once it has no user and has sent nothing of a call for `unused_max`. That closes its
+/// connection. A link that is in use must stay: the next call would dial another, and a peer limits their number.
+async fn close_when_unused(slot: Weak<Slot>, users: Weak<()>, unused_max: Duration) {
+    let mut frames_before = None;
+    loop {
+        shoal_spawn::beat::pause(unused_max).await;
+        let Some(slot) = slot.upgrade() else { return };
+        let mut state = slot.state.lock();
+        let is_ours = |link: &&Link| Arc::downgrade(&link.users).ptr_eq(&users);
+        let Some(link) = state.link.as_ref().filter(is_ours) else { return };
+        let frames = link.connection.stats().frame_tx.stream;
+        if frames_before.replace(frames) == Some(frames) && users.strong_count() == 1 {
+            state.link = None;
+            return;
+        }
     }
 }
 

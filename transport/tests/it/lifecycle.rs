@@ -45,6 +45,26 @@ async fn a_stream_ends_when_the_root_of_its_caller_is_retired() {
 }
 
 #[tokio::test]
+async fn a_connection_stays_while_a_silent_call_lasts_and_is_closed_after_its_last_one() {
+    let manager = Manager::start();
+    // The server follows the rights of each connection, so their watchers count the connections.
+    let rights = &manager.handler.rights;
+    let unused_max = Duration::from_millis(20);
+    let options = EndpointOptions { unused_max, ..EndpointOptions::outgoing() };
+    let handle = IdentityHandle::new(Some(manager.cluster.identity(20, NodeRole::Manager)));
+    let caller = Endpoint::bind(loopback(), handle, options).unwrap();
+    let mut stream = caller.open(manager.addr, Expect::AnyManager, Method::Session).await.unwrap();
+    stream.send("first").await.unwrap();
+    assert_eq!(stream.recv::<String>().await.unwrap().unwrap(), "first");
+    tokio::time::timeout(unused_max * 10, rights.closed()).await.unwrap_err();
+    ask(&caller, manager.addr, Method::Control).await.unwrap();
+    assert_eq!(rights.receiver_count(), 1, "both calls share one connection");
+    drop(stream);
+    tokio::time::timeout(DEADLINE, rights.closed()).await.expect("the connection is closed");
+    ask(&caller, manager.addr, Method::Control).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_server_presents_its_renewed_certificate() {
     let manager = Manager::start();
     let worker_now =
