@@ -283,6 +283,27 @@ impl Tracker {
     }
 }
 
+/// The orders that a node has had since its last list, and when it got them.
+#[derive(Default)]
+struct LastOrders(Option<(ImageDirectives, Instant)>);
+
+impl LastOrders {
+    /// If so, they count as sent. A node makes one attempt for each message, so orders that ask for work are repeated.
+    fn is_worth_sending(&mut self, orders: &ImageDirectives) -> bool {
+        let is_known = |(last, at): &(ImageDirectives, Instant)| {
+            last == orders && at.elapsed() < REPEAT_PERIOD
+        };
+        if orders.idle.is_empty()
+            && orders.spares.is_empty()
+            && self.0.as_ref().is_some_and(is_known)
+        {
+            return false;
+        }
+        self.0 = Some((orders.clone(), Instant::now()));
+        true
+    }
+}
+
 impl Term {
     fn is_settled(&self, state: &State, now_ms: u64) -> bool {
         now_ms >= SETTLING_MS * u64::from(state.slowdown())

@@ -579,10 +579,14 @@ impl DataPlane {
 }
 
 /// Returns once the table is found missing, as after `nft flush ruleset`. `looks` says when to look.
-pub(crate) async fn table_lost(table: &str, looks: &mut tokio::time::Interval) {
+pub(crate) async fn table_lost(
+    table: &str,
+    looks: &mut tokio::time::Interval,
+    session: &mut nft::Session,
+) {
     loop {
         looks.tick().await;
-        if table_exists(table).await == Some(false) {
+        if matches!(session.table_exists(FAMILY_INET, table), Ok(false)) {
             return;
         }
     }

@@ -104,7 +104,7 @@ impl Filter {
         if !self.started {
             return Ok(found);
         }
-        let generation = listing::generation()?;
+        let generation = listing::generation(&mut Session::default())?;
         if self.checked_in == Some(generation) {
             return Ok(found);
         }

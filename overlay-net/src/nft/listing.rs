@@ -3,7 +3,7 @@
 use super::attrs::Attrs;
 use super::model::{Model, Range};
 use super::set::Value;
-use super::socket::{NftError, attributes, request, table_exists};
+use super::socket::{NftError, Session, attributes, request, table_exists};
 use std::collections::BTreeMap;
 
 pub(crate) const GET_TABLE: u16 = 10 << 8 | 1;
@@ -13,8 +13,8 @@ pub(crate) const GET_ELEMENTS: u16 = 10 << 8 | 13;
 const GET_GENERATION: u16 = 10 << 8 | 16;
 
 /// A number that changes with every transaction in this network namespace, whoever makes it.
-pub(crate) fn generation() -> Result<u32, NftError> {
-    let answers = request(GET_GENERATION, 0, &Attrs::default(), false).map_err(NftError::Socket)?;
+pub(crate) fn generation(session: &mut Session) -> Result<u32, NftError> {
+    let answers = session.ask(GET_GENERATION, 0, &Attrs::default()).map_err(NftError::Socket)?;
     Ok(answers.first().map_or(0, |answer| number(answer, &[1])))
 }
 

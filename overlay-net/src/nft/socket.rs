@@ -122,12 +122,7 @@ fn transact(socket: &Socket, table: &str, batch: Batch) -> Result<(), NftError> 
 
 /// Whether the table exists.
 pub(crate) fn table_exists(family: u8, table: &str) -> Result<bool, NftError> {
-    const GET_TABLE: u16 = 10 << 8 | 1;
-    match request(GET_TABLE, family, &Attrs::default().text(1, table), false) {
-        Ok(_) => Ok(true),
-        Err(err) if err.raw_os_error() == Some(libc::ENOENT) => Ok(false),
-        Err(err) => Err(NftError::Socket(err)),
-    }
+    Session::default().table_exists(family, table)
 }
 
 const GET_OBJECT: u16 = 10 << 8 | 19;
@@ -148,16 +143,32 @@ fn counter_in(body: &[u8]) -> Option<(String, (u64, u64))> {
     Some((name.to_owned(), (number(2)?, number(1)?)))
 }
 
+/// These questions do not block: the kernel answers at once, without the lock that transactions take. So a periodic check
+/// needs neither a thread nor a new socket for them.
 impl Session {
-    /// The packets of one counter; `None` if it can't be read. This does not block: the kernel answers at once, without
-    /// the lock that transactions take.
-    pub(crate) fn packets(&mut self, family: u8, table: &str, counter: &str) -> Option<u64> {
+    /// Asks for one object, in the namespace of the first call.
+    pub(super) fn ask(&mut self, kind: u16, family: u8, attrs: &Attrs) -> io::Result<Vec<Vec<u8>>> {
         let socket = match &mut self.0 {
             Some(socket) => socket,
-            none @ None => none.insert(open().ok()?),
+            none @ None => none.insert(open()?),
         };
+        request_on(socket, kind, family, attrs, false)
+    }
+
+    /// Whether the table exists.
+    pub(crate) fn table_exists(&mut self, family: u8, table: &str) -> Result<bool, NftError> {
+        const GET_TABLE: u16 = 10 << 8 | 1;
+        match self.ask(GET_TABLE, family, &Attrs::default().text(1, table)) {
+            Ok(_) => Ok(true),
+            Err(err) if err.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+            Err(err) => Err(NftError::Socket(err)),
+        }
+    }
+
+    /// The packets of one counter; `None` if it can't be read.
+    pub(crate) fn packets(&mut self, family: u8, table: &str, counter: &str) -> Option<u64> {
         let name = Attrs::default().text(1, table).text(2, counter).be32(3, COUNTER);
-        let found = request_on(socket, GET_OBJECT, family, &name, false).ok()?;
+        let found = self.ask(GET_OBJECT, family, &name).ok()?;
         counter_in(found.first()?).map(|(_, (packets, _))| packets)
     }
 }

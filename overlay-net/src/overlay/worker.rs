@@ -15,6 +15,7 @@ use crate::memory::{Learnt, Memory};
 use crate::mesh::{MESH_MTU, Mesh, MeshOptions, MeshPeer, MeshPlan, OwnKeys};
 use crate::metrics::{OverlayMetrics, Traffic};
 use crate::netd::{Names, Netd, NetdError, NetdOptions, NetdReply, NetdRequest};
+use crate::nft::Session;
 use crate::plan::{Attached, AttachedInterface, MESH_PACKETS};
 use crate::ports::{self, HostPort, PortClaims};
 use crate::probe::{DetectorOptions, Narrow, Outlook, PeerProbe, Prober, ProberOptions, Suspects};
@@ -130,6 +131,7 @@ impl Worker {
             worker: Arc::downgrade(&worker),
             table: worker.plane.names().table.clone(),
             table_looks: looks_every(TABLE_PERIOD),
+            session: Session::default(),
             resync_at: Instant::now(),
             made: worker.mesh.device_made(),
             generation: worker.netd.generation(),
@@ -507,6 +509,7 @@ struct Rounds {
     /// The name of the packet filter's table.
     table: String,
     table_looks: Interval,
+    session: Session,
     /// From then on, the next round does the whole work.
     resync_at: Instant,
     changes: watch::Receiver<Wanted>,
@@ -606,7 +609,7 @@ impl Rounds {
             }
             () = suspicion => {}
             () = narrowing => {}
-            () = table_lost(&self.table, &mut self.table_looks) => {}
+            () = table_lost(&self.table, &mut self.table_looks, &mut self.session) => {}
             () = tokio::time::sleep_until(again_at) => {}
         }
         self.resync_at = Instant::now();

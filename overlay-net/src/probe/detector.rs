@@ -239,9 +239,8 @@ impl Detector {
     /// The probes that are due.
     pub fn tick(&mut self, now: Duration) -> Vec<Ping> {
         self.forgive_own_pause(now);
-        let is_late = |peer: &Peer| {
-            peer.waits_since.is_some_and(|at| now >= at + self.asked.doubt_after())
-        };
+        let is_late =
+            |peer: &Peer| peer.waits_since.is_some_and(|at| now >= at + self.asked.doubt_after());
         if self.rests && self.peers.values().any(|peer| !peer.suspect && is_late(peer)) {
             self.stir(now);
         }

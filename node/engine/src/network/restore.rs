@@ -167,6 +167,9 @@ async fn follow_firewall(firewall: FirewallController) {
     let mut failing = false;
     loop {
         shoal_spawn::beat::pause(FIREWALL_PERIOD).await;
+        if firewall.is_current() {
+            continue;
+        }
         let firewall = firewall.clone();
         let Ok(followed) = shoal_spawn::spawn_blocking(move || firewall.follow()).await else {
             return;

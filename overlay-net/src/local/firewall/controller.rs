@@ -41,6 +41,21 @@ struct State {
     /// The interfaces that firewalld last refused to trust, and when. Each attempt starts a Python program.
     refused: Option<(Vec<OwnLink>, Instant)>,
     session: Session,
+    /// For questions, whose answers must not mix with those of a transaction.
+    looks: Session,
+}
+
+impl State {
+    /// The present generation of the rule set, if the firewall must be read again.
+    fn unread_generation(&mut self) -> Result<Option<u32>, NftError> {
+        if self.links.is_empty() {
+            return Ok(None);
+        }
+        let generation = listing::generation(&mut self.looks)?;
+        let is_current =
+            |(read, at): (u32, Instant)| read == generation && at.elapsed() < READ_AGAIN;
+        Ok((!self.read.is_some_and(is_current) || self.outlived.is_some()).then_some(generation))
+    }
 }
 
 impl fmt::Debug for FirewallController {
@@ -63,20 +78,20 @@ impl FirewallController {
     /// The rules can't be read, or the gate can't be written. The gate then stays as it was.
     pub fn follow(&self) -> Result<(), NftError> {
         let mut state = self.state();
-        if state.links.is_empty() {
-            return Ok(());
-        }
-        let generation = listing::generation()?;
-        let is_current =
-            |(read, at): (u32, Instant)| read == generation && at.elapsed() < READ_AGAIN;
-        if state.read.is_some_and(is_current) && state.outlived.is_none() {
-            return Ok(());
-        }
+        let Some(generation) = state.unread_generation()? else { return Ok(()) };
         let firewall = Firewall::read()?;
         self.write_gate(&mut state, &firewall)?;
         self.write_accepts(&mut state, &firewall);
         state.read = Some((generation, Instant::now()));
         Ok(())
+    }
+
+    /// Whether [`Self::follow`] is known to have nothing to do. Unlike that, this does not block.
+    pub fn is_current(&self) -> bool {
+        self.0
+            .state
+            .try_lock()
+            .is_some_and(|mut state| matches!(state.unread_generation(), Ok(None)))
     }
 
     /// Sentences about chains that stop containers' traffic, about ports that are closed, and about rules that don't
