@@ -186,7 +186,8 @@ async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> 
                 }
             }
             failed = refuse_clients(listener), if daemons.is_empty() => return failed,
-            () = &mut gone => return Ok(()),
+            // While a daemon runs, it is enough to look when its connection ends.
+            () = &mut gone, if daemons.is_empty() => return Ok(()),
         }
     }
 }

@@ -276,6 +276,9 @@ impl Worker {
             let err = shoal_model::error::chain(&err);
             tracing::error!(err, "the node's WireGuard key could not be changed");
         }
+        if self.configured.as_ref().is_some_and(BTreeMap::is_empty) {
+            return;
+        }
         let looked = match self.backend.status().await {
             Ok(status) => {
                 self.observe(&status);

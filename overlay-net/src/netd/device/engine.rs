@@ -188,7 +188,10 @@ impl Engine {
         loop {
             let wait = self.timers_at.saturating_duration_since(Instant::now());
             let wait = wait + Duration::from_millis(1);
-            let timeout = EpollTimeout::try_from(wait).unwrap_or(EpollTimeout::ZERO);
+            let timeout = match self.peers.is_empty() {
+                true => EpollTimeout::NONE,
+                false => EpollTimeout::try_from(wait).unwrap_or(EpollTimeout::ZERO),
+            };
             let count = match self.epoll.wait(&mut events, timeout) {
                 Ok(count) => count,
                 Err(Errno::EINTR) => 0,

@@ -426,6 +426,10 @@ impl Peers {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.groups.iter().all(Option::is_none)
+    }
+
     fn rebuild_allowed(&mut self) {
         let mut allowed = IpNetworkTable::new();
         for (number, group) in self.groups.iter().enumerate() {
