@@ -39,6 +39,8 @@ const SETTLING_MS: u64 = 3_000;
 /// Time between two orders. Managers keep the spare copies, so they hear sooner.
 const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
 const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
+/// Orders that ask for no work are repeated this rarely, in case the node has failed to save what services need.
+const REPEAT_PERIOD: Duration = Duration::from_secs(10);
 /// A node that sends a list gets its next order this long after the last one, or at once.
 const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
 
@@ -251,13 +253,17 @@ impl Tracker {
         let mut outcome = put(first);
         let mut next = Instant::now();
         let mut earliest = Instant::now();
+        let mut last = LastOrders::default();
         let ended = loop {
             if let Err(error) = outcome {
                 break stream.reply::<ImageDirectives>(&Err(error)).await;
             }
             tokio::select! {
                 list = stream.recv::<Vec<HeldImage>>() => match list {
-                    Ok(Some(list)) => (outcome, next) = (self.check(caller, list).and_then(put), earliest),
+                    Ok(Some(list)) => {
+                        (outcome, next) = (self.check(caller, list).and_then(put), earliest);
+                        last = LastOrders::default();
+                    }
                     end => break end.map(drop),
                 },
                 () = tokio::time::sleep_until(next) => {
@@ -265,6 +271,9 @@ impl Tracker {
                     let period = if manages { MANAGER_ORDERS_PERIOD } else { WORKER_ORDERS_PERIOD };
                     (next, earliest) = (shoal_spawn::beat::next(period), Instant::now() + ORDERS_PAUSE_MIN);
                     let orders = self.with(|term, state, now_ms| term.orders(state, caller, now_ms));
+                    if orders.as_ref().is_ok_and(|orders| !last.is_worth_sending(orders)) {
+                        continue;
+                    }
                     match tokio::time::timeout(WORKER_ORDERS_PERIOD, stream.send(&orders)).await {
                         Ok(Ok(())) if orders.is_ok() => {}
                         sent => break sent.unwrap_or(Ok(())),
