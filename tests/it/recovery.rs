@@ -77,7 +77,8 @@ fn root_a_backup_brings_back_a_manager_that_lost_its_log_or_its_machine() {
 
         stop(test, "manager1").await;
         let data = test.cluster().host("manager1").unwrap().dir.join("data");
-        std::fs::write(data.join("raft/member"), "damaged").unwrap();
+        crate::damage::cut_for_good(&data.join("raft/member"));
+        crate::damage::cut_for_good(&data.join("certs/raft.key"));
         start(test, "manager1", "active").await;
         assert!(test.shoal("manager1", &restore).await.contains("SWMKEY-1-"));
         wait_shown(test, NODES, &["manager1:Ready:Leader", "worker1:Ready:"]).await;

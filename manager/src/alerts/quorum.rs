@@ -6,12 +6,12 @@
 use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
 use crate::conditions::lost_quorum::leader;
 use crate::context::Context;
-use crate::raft::{Disk, RaftHandle, read_all, with_crc, without_crc};
+use crate::raft::{Disk, RaftHandle};
 use crate::store::State;
 use shoal_model::alert::{Form, Outbox, Receiver};
 use shoal_model::condition::Condition;
 use shoal_model::id::ReceiverId;
-use shoal_model::{NodeId, codec, level};
+use shoal_model::{NodeId, codec};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,10 +43,8 @@ impl QuorumAlerts {
         data_dir: &Path,
     ) -> Self {
         let path = data_dir.join(FILE_NAME);
-        let bytes = disk.open(&path).and_then(|file| read_all(&*file));
-        // A checksum that does not match stays on the bytes, and the codec refuses what follows a value.
-        let decode = |bytes: Vec<u8>| codec::decode(without_crc(&bytes).unwrap_or(&bytes)).ok();
-        let outboxes = bytes.ok().and_then(decode).unwrap_or_default();
+        let bytes = disk.read_small(&path);
+        let outboxes = bytes.ok().and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or_default();
         Self { context: context.clone(), raft, node_id, disk, path, outboxes }
     }
 
@@ -109,14 +107,10 @@ impl QuorumAlerts {
     }
 
     async fn save(&mut self) -> io::Result<()> {
-        let mut bytes = codec::encode(&self.outboxes).map_err(io::Error::other)?;
-        // 0.1.0 does not expect a checksum.
-        if self.context.store.view().feature_level() >= level::V0_2 {
-            bytes = with_crc(bytes);
-        }
+        let bytes = codec::encode(&self.outboxes).map_err(io::Error::other)?;
         let disk = Arc::clone(&self.disk);
         let path = self.path.clone();
-        let write = shoal_spawn::spawn_blocking(move || disk.replace(&path, &bytes));
+        let write = shoal_spawn::spawn_blocking(move || disk.write_small(&path, &bytes));
         tokio::time::timeout(WRITE_WAIT_MAX, write).await??
     }
 }

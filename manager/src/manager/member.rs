@@ -1,6 +1,6 @@
 //! The record of this node's place in Raft, on disk, and the directories of its logs.
 
-use crate::raft::{Disk, read_all, with_crc, without_crc};
+use crate::raft::{Disk, with_crc, without_crc};
 use serde::{Deserialize, Serialize};
 use shoal_model::RaftNodeId;
 use shoal_model::codec::{self, CodecError};
@@ -43,12 +43,11 @@ impl MemberRecord {
     pub(super) fn load(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, RecordError> {
         let path = data_dir.join(RECORD_NAME);
         let fail = |err| RecordError::Io { verb: "read", path: path.clone(), err };
-        let file = match disk.open(&path) {
-            Ok(file) => file,
+        let bytes = match disk.read_small(&path) {
+            Ok(bytes) => bytes,
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(err) => return Err(fail(err)),
         };
-        let bytes = read_all(&*file).map_err(fail)?;
         let record =
             codec::decode(&bytes).map_err(|err| RecordError::Decode { path: path.clone(), err })?;
         Ok(Some(record))
@@ -58,7 +57,7 @@ impl MemberRecord {
         let path = data_dir.join(RECORD_NAME);
         let bytes =
             codec::encode(self).map_err(|err| RecordError::Decode { path: path.clone(), err })?;
-        disk.replace(&path, &bytes).map_err(|err| RecordError::Io {
+        disk.write_small(&path, &bytes).map_err(|err| RecordError::Io {
             verb: "write",
             path: path.clone(),
             err,
@@ -77,8 +76,7 @@ pub(super) struct Joining {
 impl Joining {
     /// A damaged file counts as none, which is on the safe side.
     pub(super) fn load(disk: &dyn Disk, data_dir: &Path) -> Option<Self> {
-        let bytes =
-            disk.open(&data_dir.join(JOINING_NAME)).and_then(|file| read_all(&*file)).ok()?;
+        let bytes = disk.read_small(&data_dir.join(JOINING_NAME)).ok()?;
         let id = u64::from_le_bytes(without_crc(&bytes)?.try_into().ok()?);
         // Ids begin at 1.
         Some(Self { spent: (id > 0).then_some(RaftNodeId(id)) })
@@ -87,7 +85,7 @@ impl Joining {
     pub(super) fn save(self, disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
         let path = data_dir.join(JOINING_NAME);
         let id = self.spent.map_or(0, |id| id.0);
-        disk.replace(&path, &with_crc(id.to_le_bytes().into())).map_err(failed("write", &path))
+        disk.write_small(&path, &with_crc(id.to_le_bytes().into())).map_err(failed("write", &path))
     }
 
     pub(super) fn remove(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {

@@ -1,6 +1,6 @@
 //! The cluster's Raft ticks, in a file beside the log: Raft needs them before it can read the store.
 
-use crate::raft::{Disk, read_all};
+use crate::raft::Disk;
 use shoal_model::cluster::RaftTicks;
 use shoal_model::control::request::GetCluster;
 use shoal_model::control::{ControlRequest, Response as _};
@@ -27,7 +27,7 @@ pub(super) struct TicksFile {
 impl TicksFile {
     /// A damaged file counts as none: managers work together whatever their ticks.
     pub(super) fn load(&self) -> RaftTicks {
-        let bytes = self.disk.open(&self.path).and_then(|file| read_all(&*file));
+        let bytes = self.disk.read_small(&self.path);
         let ticks = bytes.ok().and_then(|bytes| codec::decode::<RaftTicks>(&bytes).ok());
         ticks.filter(|ticks| ticks.objection().is_none()).unwrap_or_default()
     }
@@ -37,7 +37,7 @@ impl TicksFile {
             return;
         }
         let bytes = codec::encode(&ticks).map_err(std::io::Error::other);
-        if let Err(err) = bytes.and_then(|bytes| self.disk.replace(&self.path, &bytes)) {
+        if let Err(err) = bytes.and_then(|bytes| self.disk.write_small(&self.path, &bytes)) {
             tracing::error!(%err, path = %self.path.display(), "failed to store Raft's ticks");
         }
     }

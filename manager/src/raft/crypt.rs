@@ -4,7 +4,7 @@
 //! the file's head, so that a nonce can't repeat under one key as long as a file is only ever written forward by the
 //! process that made it, which is how the log and the snapshots work.
 
-use super::disk::{Disk, read_all};
+use super::disk::Disk;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf;
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -80,7 +80,7 @@ impl RaftKey {
     /// # Errors
     /// See [`KeyError`].
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<Self, KeyError> {
-        match disk.open(path).and_then(|file| read_all(&*file)) {
+        match disk.read_small(path) {
             Ok(bytes) => Self::parse(path, &bytes),
             Err(err) if err.kind() == io::ErrorKind::NotFound => {
                 Err(KeyError::Missing { path: path.to_owned() })
@@ -129,7 +129,8 @@ impl RaftKey {
     /// [`KeyError::Io`].
     pub fn save(&self, disk: &dyn Disk, path: &Path) -> Result<(), KeyError> {
         let fail = |err| KeyError::Io { verb: "write", path: path.to_owned(), err };
-        disk.replace(path, &[&[KEY_FORMAT, KEY_PLAIN], &self.as_bytes()[..]].concat()).map_err(fail)
+        disk.write_small(path, &[&[KEY_FORMAT, KEY_PLAIN], &self.as_bytes()[..]].concat())
+            .map_err(fail)
     }
 
     /// The secret bytes of the key.

@@ -3,6 +3,7 @@
 //! Production uses [`RealDisk`]. The simulation brings one of its own, in memory, that fails and forgets by seed; its
 //! code is not in this crate.
 
+use shoal_atomic_file::{Durability, state};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
@@ -70,6 +71,22 @@ pub trait Disk: Send + Sync + 'static {
         file.sync()?;
         self.rename(&temporary, path)?;
         self.sync_dir(directory)
+    }
+
+    /// Like [`Self::replace`], for a small file whose format has no checksum. A real disk keeps one beside it, and a copy.
+    ///
+    /// # Errors
+    /// Any error from the file system.
+    fn write_small(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        self.replace(path, bytes)
+    }
+
+    /// Reads a file of [`Self::write_small`], and repairs it if it can. One that is beyond repair reads as empty.
+    ///
+    /// # Errors
+    /// Any error from the file system.
+    fn read_small(&self, path: &Path) -> io::Result<Vec<u8>> {
+        read_all(&*self.open(path)?)
     }
 
     /// How long one sync takes in simulated time; a real disk takes real time, and answers zero.
@@ -194,6 +211,16 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         File::open(path)?.sync_all()
+    }
+
+    fn write_small(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        path.parent().map_or(Ok(()), |directory| self.create_dir_all(directory))?;
+        state::write(path, bytes, 0o600, Durability::Synced)
+    }
+
+    fn read_small(&self, path: &Path) -> io::Result<Vec<u8>> {
+        state::read(path)
+            .or_else(|err| if state::is_damage(&err) { Ok(Vec::new()) } else { Err(err) })
     }
 }
 

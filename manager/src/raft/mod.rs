@@ -39,7 +39,6 @@ mod writer;
 
 pub use crypt::{KeyError, RaftKey};
 pub(crate) use crypt::{with_crc, without_crc};
-pub(crate) use disk::read_all;
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use envelope::{Envelope, OpenError};
 pub use error::{LogError, StartError};

@@ -23,6 +23,10 @@ with open(sys.argv[1], "r+b") as file:
     file.seek(int(sys.argv[2])); byte = file.read(1)[0]; file.seek(-1, 1); file.write(bytes([byte ^ 1]))' "$@"
 }
 
+# A small file has a copy in an attribute, from which it is repaired. One that 0.1.0 has written has none.
+# `bare FILE` takes the copy away, and prints the path.
+bare() { cat "$1" >"$1.bare"; mv "$1.bare" "$1"; echo "$1"; }
+
 # The kinds of damage. Each takes the name of a host.
 flip_segment() { flip "$(last_segment "$1")" 600; }
 remove_segment() { rm "$(last_segment "$1")"; }
@@ -32,11 +36,11 @@ with open(sys.argv[1], "r+b") as file:
     whole = file.read(); at = whole.rindex(b"SFRM", 0, whole.rindex(b"SFRM")); file.seek(at); file.write(bytes(len(whole) - at))' "$(last_segment "$1")"
 }
 cut_snapshot() { truncate -s -10 "$(log "$1")/snapshot"; }
-flip_member() { flip "$(data "$1")/raft/member" 1; }
+flip_member() { flip "$(bare "$(data "$1")/raft/member")" 1; }
 remove_member() { rm "$(data "$1")/raft/member"; }
 remove_folder() { rm -r "$(data "$1")/raft"; }
-flip_key() { flip "$(data "$1")/certs/raft.key" 20; }
-cut_key() { truncate -s 0 "$(data "$1")/certs/raft.key"; }
+flip_key() { flip "$(bare "$(data "$1")/certs/raft.key")" 20; }
+cut_key() { truncate -s 0 "$(bare "$(data "$1")/certs/raft.key")"; }
 remove_key() { rm "$(data "$1")/certs/raft.key"; }
 restore_copy() { remove_folder "$1"; cp -a copy "$(data "$1")/raft"; }
 
@@ -221,6 +225,12 @@ two_at_once() {
 
 alone() {
     begin
+    host stop manager1
+    flip "$(data manager1)/certs/raft.key" 20
+    truncate -s 0 "$(data manager1)/raft/member"
+    host start manager1
+    await_writes
+
     host stop manager1
     zero_last_frames manager1
     fingerprint manager1 >before
