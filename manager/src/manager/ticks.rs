@@ -14,8 +14,8 @@ use std::time::Duration;
 
 pub(super) const FILE_NAME: &str = "ticks";
 
-/// Timeout for fetching the settings from one manager.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
+/// Timeout for fetching the settings from one manager. The ticks may have been raised because that manager is far away.
+const ASK_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The file that stores Raft's ticks. If it is missing, the defaults apply.
 #[derive(Clone)]
