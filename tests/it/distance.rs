@@ -37,6 +37,13 @@ fn root_everything_works_with_one_worker_300_ms_away() {
 }
 
 #[test]
+fn root_everything_works_with_round_trips_of_300_ms_and_a_longer_election_timeout() {
+    let line = format!("distance all 300 1 {ALL_PARTS}");
+    let variables = [("ELECTION_TICK", "30".to_owned())];
+    with_hosts(3, 2, &[], async |test| play(test, &line, &variables).await);
+}
+
+#[test]
 fn root_a_manager_that_is_too_far_away_gets_no_vote() {
     far("manager3", 300, "no_vote");
 }

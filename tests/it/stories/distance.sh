@@ -20,18 +20,16 @@ timed() {
 }
 managers() { sorted docker node ls -f role=manager --format '{{.ManagerStatus}}'; }
 join() { on "$1" shoal join --token "$(shoal join-token -q "${1%[0-9]}")" "$(address_of manager1)"; }
+post() { curl -fsS -m 60 -o /dev/null --unix-socket "$HOSTS/$1/run/shoal.sock" "http://shoal$2" --json "${@:3}"; }
 form() {
-    shoal init
+    post manager1 /swarm/init "{\"Spec\": {\"Raft\": {\"ElectionTick\": ${ELECTION_TICK:-10}}}}"
     for node in manager2 manager3 worker1 worker2; do join $node; done
     soon is 'Ready Ready Ready Ready Ready' docker node ls --format '{{.Status}}'
     soon is 'Leader Reachable Reachable' managers
 }
 
 # `write HOST` changes the store through that manager, and prints how many seconds that took.
-write() {
-    curl -fsS -m 60 -o /dev/null -w '%{time_total}\n' --unix-socket "$HOSTS/$1/run/shoal.sock" \
-        --json "{\"Name\": \"note-$SRANDOM\", \"Data\": \"eA==\"}" http://shoal/configs/create
-}
+write() { post "$1" /configs/create "{\"Name\": \"note-$SRANDOM\", \"Data\": \"eA==\"}" -w '%{time_total}\n'; }
 
 # With a vote, a manager this far away would leave the leader without a lease, and the cluster could not write.
 if [ "$4" = no_vote ]; then
