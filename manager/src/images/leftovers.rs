@@ -28,7 +28,7 @@ pub(super) fn leftovers(state: &State, node: NodeId, held: StackHoldings) -> Sta
 }
 
 /// Every spec that runs, is about to run, or could come back by a rollback of a service or a stack.
-fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
+pub(super) fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
     let of_services = state.services().flat_map(|service| {
         service.specs().chain(service.history.earlier.iter().map(|version| &*version.spec))
     });

@@ -2,12 +2,13 @@
 
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use super::downloads::Downloads;
-use super::names;
+use super::{leftovers, names};
 use crate::store::State;
 use shoal_model::digest::Digest;
 use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeState, Service};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 /// Copies that are kept of the image of a service, so that the loss of a node loses no image.
@@ -27,13 +28,16 @@ pub(super) fn orders(
     let running: BTreeSet<_> =
         task_images(state, node).filter_map(|reference| reference.digest().cloned()).collect();
     let mut orders = ImageDirectives::default();
+    // This reads every service, and is needed only for a last copy.
+    let releases = LazyCell::new(|| Releases::of(state));
     for held in
         borrowed.into_iter().filter(|held| !held.digests().any(|digest| running.contains(digest)))
     {
         let needed =
             held.digests().filter_map(|digest| Some((need_of(state, digest)?.0, digest))).max();
         let (need, digest) = needed.unwrap_or((Need::Nothing, &held.pin.digest));
-        if !keepers(state, catalogue, (digest, held), need).contains(&node) {
+        let is_kept = keepers(state, catalogue, (digest, held), need).contains(&node);
+        if !is_kept || (need == Need::Nothing && releases.is_outdated(held)) {
             orders.idle.push((held.pin.digest.clone(), need));
         }
     }
@@ -52,6 +56,33 @@ pub(super) fn orders(
         orders.spares.extend(bare_spares(state, catalogue, node));
     }
     orders
+}
+
+/// The images of the services, and of all versions that a rollback can bring back.
+struct Releases<'a> {
+    /// Those of the images that services have now.
+    repositories: BTreeSet<String>,
+    /// The hexadecimal part of each.
+    digests: BTreeSet<&'a str>,
+}
+
+impl<'a> Releases<'a> {
+    fn of(state: &'a State) -> Self {
+        let present = state.services().flat_map(|service| service.spec.task.container.images());
+        let present = present.filter_map(|image| Reference::parse(image).ok());
+        let known = leftovers::specs(state).flat_map(|spec| spec.task.container.images());
+        Self {
+            repositories: present.map(|name| name.repository()).collect(),
+            digests: known.filter_map(|image| image.rsplit(':').next()).collect(),
+        }
+    }
+
+    /// Whether a service runs another image of the same name, and no rollback leads back to this one. Such an image needs no
+    /// last copy. Otherwise a team that prunes its builder would leave one image on some node with every release.
+    fn is_outdated(&self, held: &HeldImage) -> bool {
+        held.names.iter().any(|(name, _)| self.repositories.contains(&name.repository()))
+            && !held.digests().any(|digest| self.digests.contains(digest.hex()))
+    }
 }
 
 /// The names without a digest whose image this manager is to get, with its tag. They are those of tasks whose volumes have

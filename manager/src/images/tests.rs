@@ -6,6 +6,7 @@ use super::{names, orders};
 use crate::store::State;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::digest::Digest;
+use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::images::{
     BUILDER_LABEL, DownloadState, HeldImage, IndexPin, MANAGERS_ONLY_LABEL, Need, Pin, Provenance,
     Rank, RegistryUse,
@@ -29,7 +30,7 @@ fn web() -> Reference {
     Reference::parse("web").unwrap()
 }
 
-/// Service `web` runs image `p` on node 3, and ran image `o` before.
+/// Service `web` runs image `p` on node 3, and ran image `o` before. Its history also has image `h`.
 fn cluster(label: &str) -> State {
     let mut objects = vec![Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())))];
     for number in 1..=5 {
@@ -68,7 +69,7 @@ fn cluster(label: &str) -> State {
 
 /// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed, and has no tag.
 /// A digit may follow for the time of the name. The images `a` and `A` differ only in their age.
-/// The image `x` is for another platform than the nodes'.
+/// The image `x` is for another platform than the nodes'. The image `z` has a name that no service uses.
 fn catalogue(holdings: &str) -> Catalogue {
     let mut catalogue = Catalogue::default();
     for number in 1..=5 {
@@ -82,7 +83,8 @@ fn catalogue(holdings: &str) -> Catalogue {
                 b'P' => Provenance::Pulled,
                 _ => Provenance::Copied,
             };
-            let name = if borrowed { web().with_digest(digest.clone()) } else { web() };
+            let name = if word[1] == b'z' { Reference::parse("tool").unwrap() } else { web() };
+            let name = if borrowed { name.with_digest(digest.clone()) } else { name };
             HeldImage {
                 pin: Pin {
                     digest,
@@ -269,7 +271,10 @@ fn cluster_keeps_two_copies_for_a_service_and_the_last_of_a_home_made_image() {
     check("3op", &[], &[]);
     check("3xp 4xP", &[(3, Need::Nothing)], &[]);
     check("1xc 4xM", &[(1, Need::Nothing)], &[]);
-    check("3xc 4xc", &[(4, Need::Nothing)], &[]);
+    check("3zc 4zc", &[(4, Need::Nothing)], &[]);
+    // An old release keeps its last copy only while a rollback can bring it back.
+    check("3hc 4hc", &[(4, Need::Nothing)], &[]);
+    check("3ac 4ac", &[(3, Need::Nothing), (4, Need::Nothing)], &[]);
 }
 
 #[test]
