@@ -91,22 +91,28 @@ impl NetworkSink for FakeSink {
 struct FeedFixture {
     fixture: Fixture,
     sink: Arc<FakeSink>,
-    disk: Arc<MemoryDisk>,
+    disk: Files,
 }
 
-/// The states of these tests are so small that they are always written whole.
-fn saved_on(disk: &Arc<MemoryDisk>) -> SavedNetwork {
+/// The files of a saved state.
+#[derive(Default)]
+struct Files {
+    whole: Arc<MemoryDisk>,
+    changes: Arc<MemoryDisk>,
+}
+
+fn saved_on(disk: &Files) -> SavedNetwork {
     SavedNetwork::new(|name| -> Arc<dyn AgentDisk> {
-        if name == "network" { Arc::clone(disk) as _ } else { Arc::new(MemoryDisk::default()) }
+        Arc::clone(if name == "network" { &disk.whole } else { &disk.changes }) as _
     })
 }
 
 impl FeedFixture {
     async fn new() -> Self {
-        Self::with(Arc::default(), Arc::default()).await
+        Self::with(Arc::default(), Files::default()).await
     }
 
-    async fn with(sink: Arc<FakeSink>, disk: Arc<MemoryDisk>) -> Self {
+    async fn with(sink: Arc<FakeSink>, disk: Files) -> Self {
         let network = AgentNetwork {
             sink: Arc::clone(&sink) as Arc<dyn NetworkSink>,
             saved: saved_on(&disk),
@@ -332,10 +338,10 @@ async fn a_broken_feed_is_opened_again_and_begins_anew() {
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_state_is_none() {
-    let disk = Arc::new(MemoryDisk::default());
+    let disk = Files::default();
     let state = NetState { version: Version(3), ..NetState::default() };
     saved_on(&disk).save(&state).await.unwrap();
-    if let Some(byte) = disk.0.lock().as_mut().and_then(|bytes| bytes.last_mut()) {
+    if let Some(byte) = disk.whole.0.lock().as_mut().and_then(|bytes| bytes.last_mut()) {
         *byte ^= 1;
     }
     let mut setup = FeedFixture::with(Arc::default(), disk).await;
