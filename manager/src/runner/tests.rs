@@ -28,6 +28,15 @@ async fn only_a_change_that_matters_causes_a_pass_before_the_next_full_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_pass_that_notices_a_jump_of_the_clock_is_a_full_one() {
+    let mut manager = Manager::start();
+    manager.calls_after(Duration::ZERO).await;
+    manager.clock.advance(Duration::from_secs(3_600));
+    manager.create_node(NodeId::from_bits(2)).await;
+    assert_eq!(manager.calls_after(JOB_TIME).await, "note reset plan job wakeup plan");
+}
+
+#[tokio::test(start_paused = true)]
 async fn passes_go_on_beside_a_job_and_its_end_causes_one() {
     let mut manager = Manager::start();
     manager.calls_after(Duration::ZERO).await;
@@ -94,6 +103,7 @@ impl Reconciler for Recorder {
 /// A manager that runs a [`Recorder`] while it leads.
 struct Manager {
     consensus: Arc<LocalConsensus>,
+    clock: Arc<ManualClock>,
     calls: UnboundedReceiver<&'static str>,
     _running: AbortOnDropHandle<()>,
 }
@@ -104,14 +114,14 @@ impl Manager {
         let clock = Arc::new(ManualClock::default());
         let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
         let ids = Arc::new(CountingIds::default());
-        let context = Context::new(store, consensus.clone(), clock, ids);
+        let context = Context::new(store, consensus.clone(), clock.clone(), ids);
         let (sender, calls) = mpsc::unbounded_channel();
         let lead = move |term: Context| {
             let calls = sender.clone();
             run(term, Recorder { calls, jobs: Jobs::default(), is_dirty: false }).boxed()
         };
         let running = shoal_spawn::spawn(async move { while_leading(&context, lead).await });
-        Self { consensus, calls, _running: AbortOnDropHandle::new(running) }
+        Self { consensus, clock, calls, _running: AbortOnDropHandle::new(running) }
     }
 
     async fn create_node(&self, id: NodeId) {
@@ -121,7 +131,11 @@ impl Manager {
 
     /// Lets a little more than `time` pass, and returns the calls since the last look.
     async fn calls_after(&mut self, time: Duration) -> String {
-        sleep(time + Duration::from_millis(10)).await;
+        let step = Duration::from_millis(10);
+        for _ in 0..=time.as_millis() / step.as_millis() {
+            self.clock.advance(step);
+            sleep(step).await;
+        }
         Vec::from_iter(std::iter::from_fn(|| self.calls.try_recv().ok())).join(" ")
     }
 }

@@ -107,9 +107,9 @@ fn a_longer_fence_timeout_of_the_past_holds_through_a_jump() {
 fn a_move_is_not_given_up_and_its_old_data_stays_until_the_new_has_run() {
     for jump in JUMPS.into_iter().chain(["elect ahead"]) {
         play(&format!(
-            "node a; service db 1 volume=data checked; node b; wait 3; stuck a; move data b; wait 1;
+            "node a; service db 1 volume=data checked; node b; wait 3; move data b; wait 0.25; slow b;
              volume data = a/1 Finishing; {jump}; wait 1; volume data = a/1 Finishing;
-             starting db; unstuck a; wait 3; healthy db; {jump};
+             starting db; quick b; wait 3; healthy db; {jump};
              wait 1; volume data = b/2 -a:KeepUntilRun; wait 3; volume data = b/2"
         ));
     }

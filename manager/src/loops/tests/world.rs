@@ -167,17 +167,21 @@ impl World {
         self.orchestrator = Orchestrator::default();
         self.scheduler = SchedulerLoop::default();
         self.allocator = new_allocator(&self.confirmed);
+        self.volumes = VolumeLoop::default();
+        self.previews = PreviewLoop::default();
+        self.clock = ClockWatch::new(CLOCK_STEP_MAX);
+        self.led_since = self.now;
+        self.ask_for_full_passes();
+    }
+
+    fn ask_for_full_passes(&mut self) {
         self.allocator.reset(&self.state);
         self.orchestrator.reset(&self.state);
         self.scheduler.reset(&self.state);
         self.enforcer.reset(&self.state);
         self.reaper.reset(&self.state);
         self.deployer.reset(&self.state);
-        self.volumes = VolumeLoop::default();
         self.volumes.reset(&self.state);
-        self.previews = PreviewLoop::default();
-        self.clock = ClockWatch::new(CLOCK_STEP_MAX);
-        self.led_since = self.now;
     }
 
     /// From now on, releases wait for these verdicts.
@@ -191,6 +195,9 @@ impl World {
             self.now += Duration::from_nanos(1);
             let wall = self.wall();
             let moment = Moment::read(&mut self.clock, wall, self.now - self.led_since);
+            if moment.has_just_jumped() {
+                self.ask_for_full_passes();
+            }
             let before = self.state.version();
             let plan = self.deployer.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
