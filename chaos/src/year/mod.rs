@@ -4,9 +4,10 @@
 //! the wall clocks of all machines leap to the next midnight. Whatever follows the calendar sees a whole year, and so do the
 //! leader's loops. A timer that merely sleeps sees only the stretches, which add up to about four hours.
 //!
-//! `shop` has the stacks, and `team` what people do each day. `evening` has what must hold when a day ends, and `growth`
+//! `shop` has the stacks, `day` the pace, and `team` what people do each day. `evening` has what must hold when a day ends, and `growth`
 //! measures and judges the sizes. `wrong_clocks` is a short run of the same shop, with clocks that jump.
 
+mod day;
 mod evening;
 mod growth;
 mod shop;
@@ -16,6 +17,7 @@ mod wrong_clocks;
 use crate::simulation::{Failure, data_roots, network};
 use crate::world::{CLIENT, World, host};
 use crate::{Trace, node};
+use day::{LOOK_PERIOD, PATIENCE, STRETCH_MIN, complete_jobs};
 use evening::{DAY, NODES};
 use growth::Growth;
 use parking_lot::Mutex;
@@ -31,11 +33,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Ten times that of a run with faults, because most steps here are idle.
 const STEP: Duration = Duration::from_millis(50);
-/// The shortest stretch of a day. Each loop of the leader makes a full pass in it, and so notices the date.
-const STRETCH_MIN: Duration = Duration::from_secs(31);
-/// How long the team's work may take, and then again how long the cluster may take to be well.
-const PATIENCE: Duration = Duration::from_secs(150);
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// What has been seen so far.
 #[derive(Default)]
@@ -157,16 +154,5 @@ fn leap_to_midnight(world: &World) {
     let since_midnight = now.seconds().unsigned_abs() % DAY.as_secs();
     for (_, machine) in world.machines() {
         machine.clock.leap(DAY - Duration::from_secs(since_midnight));
-    }
-}
-
-/// The programs of jobs end after a moment.
-async fn complete_jobs(world: World) {
-    loop {
-        sleep(LOOK_PERIOD).await;
-        let Some(state) = world.newest() else { continue };
-        for job in state.services().filter(|service| service.spec.job.is_some()) {
-            world.machines().for_each(|(_, machine)| machine.engine.complete(job.id));
-        }
     }
 }

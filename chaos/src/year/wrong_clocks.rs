@@ -1,9 +1,9 @@
 //! The same shop, while the clock of a worker, of the leader or of all nodes jumps by a day in the middle of each release.
 
+use super::day::{PATIENCE, STRETCH_MIN, complete_jobs};
 use super::evening::{DAY, NODES, containers_of};
 use super::shop::{SHOP, WEB_REPLICAS};
 use super::team::Team;
-use super::{PATIENCE, STRETCH_MIN};
 use crate::world::World;
 use shoal_model::Timestamp;
 use shoal_model::stack::DeploymentState;
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 const JUMPS_IN_DAYS: [i64; 3] = [1, -2, 1];
 
 pub(super) async fn live(world: World) -> turmoil::Result {
-    shoal_spawn::spawn(super::complete_jobs(world.clone()));
+    shoal_spawn::spawn(complete_jobs(world.clone()));
     let mut team = Team::new(world.clone());
     team.work(0).await;
     let leader = world.leader().ok_or("there is no leader")?;
