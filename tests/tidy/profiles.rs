@@ -38,7 +38,14 @@ fn exists(name: &str) -> bool {
 fn an_ignored_test_names_the_command_that_runs_it() {
     let mut files = Vec::new();
     source_files(&root(), &mut files);
-    let runners = ["xtask clients", "xtask soak", "xtask upgrade", "only runs as a child"];
+    let runners = [
+        "xtask clients",
+        "xtask soak",
+        "xtask endurance",
+        "xtask guest",
+        "xtask upgrade",
+        "only runs as a child",
+    ];
     let mut hidden = Vec::new();
     for path in files {
         let text = std::fs::read_to_string(&path).expect("text");
