@@ -137,7 +137,7 @@ impl RaftHandle {
             Ok(ready) => ready.map(drop).map_err(|_| self.shut_down()),
             Err(_) if has_log(&self.metrics()) => Err(ProposeError::Membership {
                 reason: format!(
-                    "node `{}` at {} does not answer within {} ms, so it gets no vote: if it is that far away, demote it or raise `Raft.ElectionTick`",
+                    "node `{}` at {} does not answer within {} ms, so it gets no vote: if it is that far away, demote it, or run `shoal swarm update --election-tick 30` and restart each manager",
                     peer.node_id,
                     peer.addr,
                     round_trip_max.as_millis()

@@ -236,6 +236,10 @@ pub(crate) struct SettingFlags {
     /// Period of the nodes' heartbeats
     #[arg(long, value_name = "DURATION")]
     pub(crate) dispatcher_heartbeat: Option<String>,
+    /// How long the leader may be silent before an election, in steps of 50 ms (default 10). Raise
+    /// it for managers that are far apart. Each manager applies it when it restarts
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) election_tick: Option<u32>,
     /// Number of log entries between Raft snapshots
     #[arg(long, value_name = "NUMBER")]
     pub(crate) snapshot_interval: Option<u64>,

@@ -37,6 +37,7 @@ fn read(path: &Path) -> Result<String> {
 pub(super) fn apply_settings(spec: &mut SwarmSpec, flags: &SettingFlags) -> Result<()> {
     let heartbeat = given("--dispatcher-heartbeat", &flags.dispatcher_heartbeat, parse::nanos)?;
     set(&mut spec.dispatcher.heartbeat_period, heartbeat);
+    set(&mut spec.raft.election_tick, flags.election_tick);
     set(&mut spec.raft.snapshot_interval, flags.snapshot_interval);
     set(&mut spec.raft.keep_old_snapshots, flags.max_snapshots);
     set(&mut spec.orchestration.task_history_retention_limit, flags.task_history_limit);
