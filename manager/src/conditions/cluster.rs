@@ -69,6 +69,16 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let missing: Vec<_> =
         voters().filter(|node_id| !node_id.reachable).map(|node_id| node_id.node_id).collect();
     let all = voters().count();
+    let learners: Vec<_> = inputs.memory.members.iter().filter(|member| !member.voter).collect();
+    if missing.is_empty() && all < 3 && !learners.is_empty() {
+        let names = learners.iter().map(|member| inputs.state.node_name(member.node_id));
+        let reason = format!(
+            "there is no vote for {}, so one failure can lose the quorum: a new manager gets its vote only once it answers the \
+             leader quickly. If it is far away, demote it or raise `--election-tick`",
+            listed(names.map(|name| format!("`{name}`")))
+        );
+        return Some(about.warning(Kind::QuorumFragile, &reason, "shoal net check").after(MINUTE));
+    }
     if missing.is_empty() {
         let reason = "the cluster has two managers, and loses its quorum if either fails; promote a third node";
         let finding = about.warning(Kind::QuorumFragile, reason, "shoal node ls");

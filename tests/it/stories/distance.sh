@@ -22,7 +22,7 @@ managers() { sorted docker node ls -f role=manager --format '{{.ManagerStatus}}'
 join() { on "$1" shoal join --token "$(shoal join-token -q "${1%[0-9]}")" "$(address_of manager1)"; }
 post() { curl -fsS -m 60 -o /dev/null --unix-socket "$HOSTS/$1/run/shoal.sock" "http://shoal$2" --json "${@:3}"; }
 form() {
-    post manager1 /swarm/init "{\"Spec\": {\"Raft\": {\"ElectionTick\": ${ELECTION_TICK:-10}}}}"
+    shoal init ${ELECTION_TICK:+--election-tick "$ELECTION_TICK"}
     for node in manager2 manager3 worker1 worker2; do join $node; done
     soon is 'Ready Ready Ready Ready Ready' docker node ls --format '{{.Status}}'
     soon is 'Leader Reachable Reachable' managers
@@ -37,8 +37,15 @@ if [ "$4" = no_vote ]; then
     join "$far" || true
     soon grep -q 'so it gets no vote' "$HOSTS/manager1/daemon.log"
     write manager1
+    soon_seconds=120 soon refused "there is no vote for \`$far\`" shoal status
     shoal node demote "$far"
     soon is Leader managers
+    # The other way out.
+    shoal swarm update --election-tick 30
+    host restart manager1
+    soon shoal node promote "$far"
+    soon is 'Leader Reachable' managers
+    write "$far"
     exit
 fi
 

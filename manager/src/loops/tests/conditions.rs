@@ -23,7 +23,8 @@ use std::time::Duration;
 /// conditions, and `says TEXT` the first one's texts and command. `quotes TEXT` wants the text in its quote alone.
 /// `ended KIND TEXT` wants the text in what an alert would say about the end of the last condition of that kind.
 /// `never` checks that none was ever stored. `skip SECONDS`
-/// jumps, `managers NODE…` names the voters (with `-` before one that is silent), `suspects NODE PEER…`, `oom SERVICE`,
+/// jumps, `managers NODE…` names the members (with `-` before one that is silent, and `?` before one without a vote),
+/// `suspects NODE PEER…`, `oom SERVICE`,
 /// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
 pub(super) fn check(script: &str) -> World {
     let mut world = World::new();
@@ -98,10 +99,10 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
         ["managers", ref names @ ..] => {
             let member = |name: &&str| Member {
                 raft_id: RaftNodeId(1),
-                node_id: world.node(name.trim_start_matches('-')),
+                node_id: world.node(name.trim_start_matches(['-', '?'])),
                 addr: ([127, 0, 0, 1], 2377).into(),
                 key: None,
-                voter: true,
+                voter: !name.starts_with('?'),
                 leader: false,
                 reachable: !name.starts_with('-'),
             };
@@ -394,6 +395,21 @@ fn jobs_fail_hang_and_are_missed() {
          ! job_hanging:cron:warning job_missed:cron:notice
          complete cron.1
          wait 20
+         !",
+    );
+}
+
+#[test]
+fn managers_that_get_no_vote_are_reported() {
+    check(
+        "managers a ?b ?c
+         wait 50
+         never
+         wait 15
+         ! quorum_fragile:cluster:warning
+         says there is no vote for `b`
+         managers a b c
+         wait 1
          !",
     );
 }
