@@ -3,6 +3,7 @@
 import type { V1 } from "../api/client";
 import { bytes, counted, duration, printable } from "../format";
 import { useLoad } from "../state/load";
+import { newPort } from "../state/routes";
 import { DiffLine } from "../ui/code";
 import { Loaded, Note, Warnings } from "../ui/layout";
 import { Prose, When } from "../ui/text";
@@ -48,6 +49,14 @@ const step = ({ Step, From, To, Refusals }: V1["PlannedTask"]) =>
     wait: `finds no node: ${Refusals.map((it) => it.Reason).join("; ")}`,
   })[Step];
 
+function portWarnings({ Changes, Tasks }: V1["ServicePlan"]) {
+  const must = Tasks.length ? "must" : "stay as they are, so they must already";
+  return [...new Set(Changes.map(newPort))].map(
+    (port) =>
+      port && `The tasks ${must} listen on port ${port}. If they don't, visitors get no answer.`,
+  );
+}
+
 function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
   const unlisted = plan.UnlistedTasks + Math.max(0, plan.Tasks.length - TASKS_MAX);
   const facts = [
@@ -72,7 +81,7 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
         ))}
         {unlisted > 0 && <li class="muted">and {counted(unlisted, "more task")}</li>}
       </ul>
-      <Warnings texts={[plan.Obstacle]} />
+      <Warnings texts={[plan.Obstacle, ...portWarnings(plan)]} />
     </div>
   );
 }

@@ -4,6 +4,7 @@ import { canWrite, toChange } from "../api/client";
 import type { Service, ServiceSpec } from "../api/docker";
 import { sortedBy } from "../format";
 import { isJob, stackOf } from "../state/objects";
+import { routeName } from "../state/routes";
 import { type Action, UndoneBy } from "../ui/action";
 import { type Edit, editing } from "./service-edit";
 
@@ -41,14 +42,14 @@ const replacing =
 type NewRoute = "service" | "name" | "port" | "options";
 
 function routeText({ name, port, options }: Record<NewRoute, string>) {
-  return [name.trim() + (port && `:${port}`), options.trim()].filter(Boolean).join(",");
+  return [routeName(name) + (port && `:${port}`), options.trim()].filter(Boolean).join(",");
 }
 
 /** Offers those of `services` that the caller may change. Without any, there is no action. */
 export function addRoute(services: Service[]): Action<NewRoute> | undefined {
   const allowed = services.filter((it) => !isJob(it) && canWrite(toChange(stackOf(it))));
   const choices = sortedBy(allowed, (it) => it.Spec.Name);
-  const [first] = choices;
+  const first = choices.find((it) => routesIn(it.Spec).length) ?? choices[0];
   if (!first) return undefined;
   const chosen = (name: string) => choices.find((it) => it.Spec.Name === name) ?? first;
   const adding = (service: Service) =>
@@ -64,6 +65,7 @@ export function addRoute(services: Service[]): Action<NewRoute> | undefined {
     fields: {
       service: {
         label: "Service",
+        initial: first.Spec.Name,
         options: Object.fromEntries(choices.map(({ Spec }) => [Spec.Name, Spec.Name])),
         when: () => choices.length > 1,
       },
@@ -117,11 +119,20 @@ export function changeRoute(service: Service, name: string): Action<"route"> {
   };
 }
 
-export const removeRoute = (service: Service, name: string): Action => ({
-  verb: "Remove",
-  object: `the route ${name}`,
-  text: `Visitors can no longer reach \`${service.Spec.Name}\` at this address.`,
-  danger: true,
-  command: () => ["svc", "update", `--route-rm=${name}`, service.Spec.Name],
-  ...editing(service, () => replacing(textOf(service, name))),
-});
+export function removeRoute(service: Service, name: string): Action {
+  const { definedBy, ...removal } = editing(service, () => replacing(textOf(service, name)));
+  return {
+    verb: "Remove",
+    object: `the route ${name}`,
+    text: `Visitors can no longer reach \`${service.Spec.Name}\` at this address.`,
+    danger: true,
+    command: () => ["svc", "update", `--route-rm=${name}`, service.Spec.Name],
+    ...removal,
+    preview: (values) => (
+      <>
+        {removal.preview?.(values)}
+        <UndoneBy stack={definedBy} only="if its file has this route" />
+      </>
+    ),
+  };
+}

@@ -18,7 +18,7 @@ import {
   urgency,
 } from "../state/objects";
 import { withCanary } from "../state/progress";
-import { type Route, routeState, servingState } from "../state/routes";
+import { type Route, routeState, servingState, sumTraffic } from "../state/routes";
 import { arrange, type Line, linesBetween } from "../state/stack-graph";
 import { volumeState } from "../state/volumes";
 import { Icon, type IconName } from "../ui/icon";
@@ -215,11 +215,16 @@ function Addresses(props: { service: Service; traffic?: Traffic; routes: Route[]
   const { service, traffic, routes } = props;
   const stateOf = (route: Route) => routeState(route, traffic);
   const sorted = routes.toSorted((a, b) => urgency(stateOf(a)) - urgency(stateOf(b)));
+  // The present rate leaves out requests that are still waiting, and some that were given up.
+  const rateOf = ({ Name, RequestsPerSecond }: Route) => {
+    const { requests } = sumTraffic(traffic, (it) => it.Route === Name).recent;
+    return requests && !RequestsPerSecond
+      ? `${counted(requests, "request")} in 2 min`
+      : `${counted(RequestsPerSecond, "request")} per second`;
+  };
   const sites = sorted.map((route) => (
     <Box key={route.Name} icon="routes" name={<RouteLink route={route} />} state={stateOf(route)}>
-      {route.Spec.Redirect
-        ? "redirects"
-        : `${counted(route.RequestsPerSecond, "request")} per second`}
+      {route.Spec.Redirect ? "redirects" : rateOf(route)}
     </Box>
   ));
   const ports = (service.Endpoint.Ports ?? []).map(({ PublishedPort, TargetPort, Protocol }) => (

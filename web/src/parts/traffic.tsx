@@ -95,7 +95,7 @@ function Charts({ answer, nameOf, marks, palette }: ChartsProps) {
       />
       <Chart
         {...common}
-        title="Errors (5xx)"
+        title="Errors (5xx or no answer)"
         summary={<ErrorShare of={all} />}
         lines={shares}
         format={(value) => percent(value / 100)}

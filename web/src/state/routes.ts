@@ -29,7 +29,7 @@ export function useTraffic({ seconds = 3600, points = 60, service = "" } = {}) {
 
 export interface Counts {
   requests: number;
-  /** Answers with a status of 5xx. */
+  /** Answers with a status of 5xx, and requests whose clients waited in vain. */
   errors: number;
 }
 
@@ -57,20 +57,21 @@ export function sumTraffic(
 ): Traffic {
   const { Series = [], Times = [], StepSeconds = 1 } = answer ?? {};
   const series = Series.filter(keep);
-  const added = (measure: "Requests" | "Errors") =>
-    Times.map((_, step) => total(series.map((it) => it[measure][step] ?? 0)));
-  const [requests, errors] = [added("Requests"), added("Errors")];
+  const added = (measure: "Requests" | "Errors" | "Unanswered") =>
+    Times.map((_, step) => total(series.map((it) => it[measure]?.[step] ?? 0)));
+  const [requests, failed, unanswered] = [added("Requests"), added("Errors"), added("Unanswered")];
+  const errors = failed.map((count, step) => count + unanswered[step]!);
   const p95Ms = Times.map((_, step) => slowest(series.map((it) => it.P95Ms[step])));
   // The last step has only just begun.
   const recentSteps = Math.max(2, Math.ceil(RECENT_SECONDS / StepSeconds));
+  const lately = (steps: number[]) => total(steps.slice(-recentSteps));
+  // Visitors leave the long polls of a healthy site too, so a few of those don't change its state.
+  const hangs = lately(unanswered) >= GRAVE_ERRORS.share * lately(requests);
   return {
     requests: total(requests),
     errors: total(errors),
     p95Ms: slowest(series.map((it) => (it.Total.Requests ? it.Total.P95Ms : null))) ?? undefined,
-    recent: {
-      requests: total(requests.slice(-recentSteps)),
-      errors: total(errors.slice(-recentSteps)),
-    },
+    recent: { requests: lately(requests), errors: lately(hangs ? errors : failed) },
     steps: { requests, errors, p95Ms },
   };
 }
@@ -130,4 +131,17 @@ export function routeUrl({ Host, Path = "", TLS }: V1["Route"]): string | undefi
   if (!HOST_NAME.test(Host) || !/^(\/|$)/.test(Path)) return undefined;
   const path = Path.replace(/[^\w/%.~!$&'()*+,;=:@-]/gu, encodeURIComponent);
   return `${TLS === "off" ? "http" : "https"}://${Host}${path || "/"}`;
+}
+
+/** The `HOST[/PATH]` of what was typed, which may be an address from a browser. */
+export const routeName = (text: string) =>
+  text.trim().replace(/^https?:\/\/([^?#]*?)\/?([?#].*)?$/i, "$1");
+
+/** The port to which this change of a spec moves a route, if it does. */
+export function newPort({ Field, Old, New }: V1["Change"]) {
+  const port = (route: unknown) =>
+    typeof route === "string" ? /^[^,]*:(\d+)(,|$)/.exec(route)?.[1] : undefined;
+  return Field.startsWith("Shoal.Routes.") && Old && port(Old) !== port(New)
+    ? port(New)
+    : undefined;
 }

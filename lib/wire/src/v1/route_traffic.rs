@@ -57,6 +57,9 @@ pub struct TrafficSeries {
     pub requests: Vec<u64>,
     /// Answers with a status of 5xx.
     pub errors: Vec<u64>,
+    /// An estimate of the requests whose client left after more than 2.5 s without an answer.
+    #[serde(default)]
+    pub unanswered: Vec<u64>,
     /// As in `Total`. It is null for a step without requests.
     pub p95_ms: Vec<Option<u64>>,
 }

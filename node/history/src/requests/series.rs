@@ -3,6 +3,7 @@
 use crate::usage::Span;
 use serde::{Deserialize, Serialize};
 use shoal_model::error::printable;
+use shoal_model::ingress::DURATION_BOUNDS_MS;
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
 use shoal_wire::v1::route_traffic::{RouteTraffic, TrafficSeries, TrafficTotal};
 use std::cmp::Reverse;
@@ -13,6 +14,8 @@ use std::sync::Arc;
 const SERIES_MAX: usize = 100;
 /// Characters of the name of a route or a service that are kept.
 const NAME_CHARS_MAX: usize = 255;
+/// A client that leaves sooner has probably just gone to another page. This is one of [`DURATION_BOUNDS_MS`].
+const PATIENCE_MS: u64 = 2_500;
 
 /// What a node is asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,8 +119,15 @@ fn columns(subject: &RequestSubject, steps: &Steps, points: usize) -> TrafficSer
         total: total(&sum(steps)),
         requests: each().map(|step| step.map_or(0, |step| step.requests)).collect(),
         errors: each().map(|step| step.map_or(0, |step| step.errors)).collect(),
+        unanswered: (0..points).map(|step| steps.get(&step).map_or(0, unanswered)).collect(),
         p95_ms: each().map(|step| step.map(|step| step.p95_ms)).collect(),
     }
+}
+
+/// The most requests that can have been both abandoned and slow. The counts don't say which were both.
+fn unanswered(counts: &RequestCounts) -> u64 {
+    let quick = DURATION_BOUNDS_MS.partition_point(|bound| *bound <= PATIENCE_MS);
+    counts.durations.into_iter().skip(quick).fold(0, u64::saturating_add).min(counts.abandoned)
 }
 
 fn sum(steps: &Steps) -> RequestCounts {
@@ -143,6 +153,17 @@ fn total(counts: &RequestCounts) -> TrafficTotal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_request_is_unanswered_if_its_client_left_after_seconds() {
+        for (status, ms, expected) in
+            [(None, 9_990, 1), (None, 2_501, 1), (None, 2_500, 0), (Some(200), 30_000, 0)]
+        {
+            let counts = RequestCounts::one(status, Duration::from_millis(ms));
+            assert_eq!(unanswered(&counts), expected, "{status:?} after {ms} ms");
+        }
+    }
 
     #[test]
     fn a_hostile_share_is_cut_to_shape() {

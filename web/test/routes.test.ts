@@ -1,0 +1,33 @@
+// What is said of routes and their requests.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { V1 } from "../src/api/client";
+import { newPort, recentErrors, routeName, sumTraffic } from "../src/state/routes";
+
+await test("unanswered requests are errors, but a few long polls change no state", () => {
+  const shown = (count: number) => {
+    const Series = [{ Requests: [100], Errors: [1], Unanswered: [count], P95Ms: [1], Total: {} }];
+    const sum = sumTraffic({ Times: [0], StepSeconds: 60, Series } as V1["RouteTraffic"]);
+    return [sum.errors, recentErrors(sum)?.tone];
+  };
+  assert.deepEqual(shown(10), [11, undefined]);
+  assert.deepEqual(shown(99), [100, "bad"]);
+});
+
+await test("a pasted address becomes the name of a route", () => {
+  assert.deepEqual(["https://a.test/", "http://a.test/b?c", " a.test/b"].map(routeName), [
+    "a.test",
+    "a.test/b",
+    "a.test/b",
+  ]);
+});
+
+await test("a plan notices that a route gets another port", () => {
+  const port = (New: string | null) => newPort({ Field: "Shoal.Routes.a", Old: "a:80", New });
+  assert.deepEqual(["a:81,compress", "a:80,forward-auth=b:90", null].map(port), [
+    "81",
+    undefined,
+    undefined,
+  ]);
+});
