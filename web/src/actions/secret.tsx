@@ -35,7 +35,7 @@ export const createSecret = (kind: SecretKind): Action<"name" | "stack" | "data"
     stack: {
       label: "Stack",
       optional: hasRole("admin"),
-      hint: `The deployers of that stack may use and change it. Its name must begin with the stack's, as in \`shop_api_key\`.`,
+      hint: `The deployers of that stack may use and change it. Its name ${hasRole("admin") ? "usually begins" : "must begin"} with the stack's, as in \`shop_api_key\`.`,
     },
     data: { label: "Data", type: "lines", hint: DATA_HINT },
   },

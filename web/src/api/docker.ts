@@ -77,6 +77,8 @@ export interface Service extends Stored<ServiceSpec> {
   };
   ServiceStatus?: { RunningTasks: number; DesiredTasks: number; CompletedTasks: number };
   Shoal?: {
+    /** The version that it uses of each secret and config, by id. */
+    Revisions?: Record<string, number>;
     Scaling?: AutomationNote;
     Following?: AutomationNote;
     /** Only for a service with a route. */

@@ -9,10 +9,10 @@ import { Link, serviceLink } from "../parts/links";
 import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
-import { stackIn } from "../state/objects";
-import { type SecretKind, type Users, useSecretUsers } from "../state/secrets";
+import { allServices, stackIn } from "../state/objects";
+import { olderVersion, type SecretKind, type Users, useSecretUsers } from "../state/secrets";
 import { Do } from "../ui/action";
-import { Card, Empty, Facts, Loaded, Missing, Page } from "../ui/layout";
+import { Card, Empty, Facts, Loaded, Missing, Note, Page } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Some, When } from "../ui/text";
 
@@ -42,6 +42,33 @@ function users(row: Row) {
   return items.length > 0 && <Some items={items} max={4} />;
 }
 
+/** Names the services that don't have the newest version. */
+function Behind({ secret }: { secret: Secret }) {
+  const services = allServices().filter((it) => olderVersion(it, secret));
+  if (!services.length) return null;
+  return (
+    <Note tone="warn">
+      Version {secret.Shoal.Revision} of <code>{secret.Spec.Name}</code> is not in use everywhere.{" "}
+      {services.map((it) => (
+        <>
+          {serviceLink(it)}{" "}
+          {it.UpdateStatus?.State.startsWith("rollback") ? "was rolled back, and has" : "still has"}{" "}
+          version {olderVersion(it, secret)}.{" "}
+        </>
+      ))}
+      If the new data is wrong, replace it with the right data. If it is right, mend what made the
+      update fail, and store it again.
+    </Note>
+  );
+}
+
+function AllBehind() {
+  const { secret, config } = cluster.use();
+  return [...secret.values(), ...config.values()]
+    .filter((it) => it.Shoal.Revision > 1)
+    .map((it) => <Behind key={it.ID} secret={it} />);
+}
+
 const removal = (it: Row) =>
   !users(it) && <Do action={remove(it.kind, it.Spec.Name, it.ID, stackIn(it.Spec.Labels))} />;
 
@@ -60,6 +87,7 @@ export const Secrets = () => (
       <Do action={createSecret("secret")} text="New secret" primary />,
     ]}
   >
+    <AllBehind />
     <Card>
       <Table
         rows={sortedBy(useRows(), (it) => it.Spec.Name)}
@@ -104,6 +132,7 @@ export function SecretPage({ name }: { name: string }) {
       parents={{ Secrets: href("secrets") }}
       actions={[replacement(found), removal(found)]}
     >
+      <Behind secret={found} />
       <Card>
         <Facts facts={facts} />
       </Card>

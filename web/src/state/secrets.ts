@@ -4,7 +4,7 @@ import { hasRole, v1, type V1 } from "../api/client";
 import type { Secret, Service } from "../api/docker";
 import { cluster, groupBy } from "./cluster";
 import { useLoad } from "./load";
-import { allServices } from "./objects";
+import { allServices, isJob } from "./objects";
 import { type Route, useRoutes } from "./routes";
 
 export type SecretKind = "secret" | "config";
@@ -17,6 +17,13 @@ export const hasVariableOf = ({ Spec }: Service, kind: SecretKind, secret: Secre
 export function hasFileOf({ Spec }: Service, { ID }: Secret) {
   const { Secrets = [], Configs = [] } = Spec.TaskTemplate.ContainerSpec;
   return Secrets.some((it) => it.SecretID === ID) || Configs.some((it) => it.ConfigID === ID);
+}
+
+/** The version that a service has in place of the newest. A job gets its version when it runs. */
+export function olderVersion(service: Service, { ID, Spec, Shoal }: Secret) {
+  const used = service.Shoal?.Revisions?.[ID];
+  const keepsVersions = (Spec.Labels["shoal.on-change"] ?? "restart") === "restart";
+  return keepsVersions && !isJob(service) && used && used < Shoal.Revision ? used : undefined;
 }
 
 export interface Users {
