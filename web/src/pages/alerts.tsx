@@ -10,6 +10,7 @@ import {
 import { v1, type V1 } from "../api/client";
 import { counted, duration, printable } from "../format";
 import { Conditions } from "../parts/conditions";
+import { kindName } from "../state/conditions";
 import { useLoad } from "../state/load";
 import { state } from "../state/objects";
 import { Do } from "../ui/action";
@@ -127,7 +128,7 @@ const Silences = ({ rows }: { rows: V1["Silence"][] }) => (
         value: (it) => it.Subject ?? "",
         cell: (it) => (
           <>
-            <b>{printable(it.Subject ?? "Everything")}</b> {it.Kind && <code>{it.Kind}</code>}
+            <b>{printable(it.Subject ?? "Everything")}</b> {it.Kind && `· ${kindName(it.Kind)}`}
             {it.Comment && <p class="muted">{printable(it.Comment)}</p>}
           </>
         ),

@@ -1,13 +1,15 @@
 // What is wrong. Each problem has the command that helps, and a button if it has a safe cure.
 
 import { useState } from "preact/hooks";
-import { ANY_DEPLOYER, canWrite, hasRole, may, toChange, type V1 } from "../api/client";
+import { ANY_DEPLOYER, canWrite, hasRole, may, toChange, v1, type V1 } from "../api/client";
 import { counted, number, sentence } from "../format";
 import { address, href } from "../state/address";
 import { volumesOf } from "../state/applications";
 import { cluster } from "../state/cluster";
+import { kindName, logSource, silenceOf } from "../state/conditions";
+import { useLoad } from "../state/load";
 import { SEVERITY_TONES } from "../state/objects";
-import { isProblem, isStale, status } from "../state/status";
+import { inCluster, isProblem, isStale, status } from "../state/status";
 import { hasLocalData, lacksData } from "../state/volumes";
 import { Icon } from "../ui/icon";
 import { lazy } from "../ui/lazy";
@@ -31,12 +33,15 @@ function clusterPage(kind: string) {
 }
 
 /** Where to look at a condition, as the text and the address of a link. */
-function details({ Kind, Subject }: Condition): [text: string, address: string] {
+function details(condition: Condition): [text: string, address: string, isWayOut?: boolean] {
+  const { Kind, Subject } = condition;
   const { ID, Name } = Subject;
   // A service that waits for its data is helped on the page of that volume.
   const service = cluster.value.service.get(ID);
   const lost = service && volumesOf(service).filter(hasLocalData).find(lacksData);
-  if (lost) return ["Get its data back", href("volumes", lost.ID)];
+  if (lost) return ["Get its data back", href("volumes", lost.ID), true];
+  const task = cluster.value.task.get(logSource(condition) ?? "");
+  if (task) return ["Read the log", href("tasks", task.ID, "logs")];
   switch (Subject.Kind) {
     case "cluster":
       return [`Open ${sentence(clusterPage(Kind))}`, href(clusterPage(Kind))];
@@ -68,15 +73,18 @@ const isUsable = ({ Command, Subject }: Condition) =>
 export function Conditions({ about }: { about?: (subject: V1["Subject"]) => boolean }) {
   const [wanted, setWanted] = useState(0);
   const all = status.use()?.Conditions.filter((it) => !about || about(it.Subject)) ?? [];
-  if (!all.length) return null;
   const problems = all.filter(isProblem).length;
+  const asks = problems > 0 && canWrite("admin") && inCluster() && !isStale();
+  const load = async (signal: AbortSignal) => (asks ? v1("get", "/silences", { signal }) : []);
+  const silences = useLoad(`${asks}`, load, { everyMs: 30_000 }).data;
+  if (!all.length) return null;
   const limit = Math.max(wanted, FIRST_ROWS_WITH_NOTICES, Math.min(problems, FIRST_ROWS));
   const hidden = all.length - limit;
   return (
     <section class="card conditions" aria-label="Conditions">
       <ul>
         {all.slice(0, limit).map((it) => (
-          <Row key={it.Key} condition={it} />
+          <Row key={it.Key} condition={it} silence={silenceOf(it, silences)} />
         ))}
       </ul>
       {hidden > 0 && (
@@ -90,20 +98,25 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
   );
 }
 
-function Row({ condition }: { condition: Condition }) {
+function Row({ condition, silence }: { condition: Condition; silence?: V1["Silence"] }) {
   const { Kind, Severity, Since, Reason, Quote, Meaning } = condition;
   cluster.use();
-  const [text, to] = details(condition);
+  const [text, to, isWayOut] = details(condition);
   const isHere = href(...address.use()) === to;
   return (
     <li class={SEVERITY_TONES[Severity]}>
       <Icon name={SEVERITY_TONES[Severity]} />
       <div>
         <div class="row">
-          <strong>{sentence(Kind.replaceAll("_", " "))}</strong>
+          <strong>{kindName(Kind)}</strong>
           <span class="muted">
             {Severity} · began <When time={Since} />
           </span>
+          {silence && (
+            <a class="inline" href={href("alerts")}>
+              Its silence ends <When time={silence.Until} />
+            </a>
+          )}
         </div>
         <Prose text={sentence(Quote ? `${Reason}: ${Quote}` : Reason)} />
         {Meaning && (
@@ -115,11 +128,20 @@ function Row({ condition }: { condition: Condition }) {
       <div class="remedy">
         <div class="row">
           {!isHere && (
-            <a class="details" href={to}>
+            <a
+              class={
+                isWayOut && canWrite(toChange(condition.Subject.Stack))
+                  ? "button primary"
+                  : "details"
+              }
+              href={to}
+            >
               {text}
             </a>
           )}
-          {canWrite(ANY_DEPLOYER) && !isStale() && <Remedies condition={condition} />}
+          {canWrite(ANY_DEPLOYER) && !isStale() && (
+            <Remedies condition={condition} isSilenced={!!silence} />
+          )}
         </div>
         {isUsable(condition) && <Command line={condition.Command} />}
       </div>

@@ -54,12 +54,18 @@ function cureButton({ Cure, Subject }: V1["Condition"]) {
   }
 }
 
-export function Remedies({ condition }: { condition: V1["Condition"] }) {
+export function Remedies({
+  condition,
+  isSilenced,
+}: {
+  condition: V1["Condition"];
+  isSilenced: boolean;
+}) {
   cluster.use();
   return (
     <>
       {cureButton(condition)}
-      {inCluster() && isProblem(condition) && <Do action={silence(condition)} />}
+      {inCluster() && isProblem(condition) && !isSilenced && <Do action={silence(condition)} />}
     </>
   );
 }

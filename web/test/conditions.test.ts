@@ -1,0 +1,23 @@
+// What belongs to a condition.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { V1 } from "../src/api/client";
+import { logSource, silenceOf } from "../src/state/conditions";
+
+const condition = {
+  Kind: "crash_loop",
+  Subject: { Name: "shop_web", Stack: "shop" },
+  Command: "shoal svc logs --tail 50 abc",
+} as V1["Condition"];
+
+await test("the log of a condition is the one that its command reads", () => {
+  assert.equal(logSource(condition), "abc");
+  assert.equal(logSource({ ...condition, Command: "shoal svc ps abc" }), undefined);
+});
+
+await test("a silence is found by kind, name, stack or pattern", () => {
+  const covers = (it: object) => !!silenceOf(condition, [it as V1["Silence"]]);
+  assert.ok([{}, { Kind: "crash_loop" }, { Subject: "shop" }, { Subject: "sh*" }].every(covers));
+  assert.ok(![{ Kind: "node_down" }, { Subject: "sh" }].some(covers));
+});
