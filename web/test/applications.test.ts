@@ -71,6 +71,7 @@ await test("an application is green only while visitors are served and its datab
     [{ routes: [route("failing")] }, "bad Down"],
     [{ routes: [route("stopped")] }, "bad Down"],
     [{ routes: [route("impaired")] }, "warn Degraded"],
+    [{ routes: [route("failing"), route("impaired")] }, "bad Down"],
     [{ routes: [route("down"), route("serving")] }, "bad Partly down"],
     [{ services: [web, db({ up: 0 })] }, "busy Starting"],
     [{ services: [web, db({ up: 0 })], conditions: dead }, "bad Partly down"],

@@ -124,7 +124,7 @@ function reportedState(app: Application, traffic?: V1["RouteTraffic"]): State {
   if (servers.length && !wanted.length && !activity) return state("idle", "stopped");
   // The routes of a new application have no tasks until it has started.
   const isNew = app.summary?.Current.Version === 1 && isDeploying(app.summary.Current);
-  const routes = isNew ? [] : app.routes.map(toneOf);
+  const routes = isNew ? [] : tonesOf(app.routes, traffic);
   const outage = outageOf(app, wanted, routes);
   if (outage) return state("bad", outage);
 
@@ -180,6 +180,16 @@ const lacksReplicas = ({ ServiceStatus: counts }: Service) =>
 
 /** What a route does for visitors. The service of one that is `stopped` was scaled to zero. */
 const toneOf = (route: Route) => (route.State === "stopped" ? "stopped" : routeState(route).tone);
+
+/** A route that nobody visits can't be seen to fail. If it is impaired, it fares like its service's other routes. */
+function tonesOf(routes: Route[], traffic?: V1["RouteTraffic"]) {
+  const failing = new Set(routes.filter((it) => it.State === "failing").map((it) => it.ServiceID));
+  return routes.map((route) => {
+    if (route.State !== "impaired" || !failing.has(route.ServiceID)) return toneOf(route);
+    const { requests, errors } = sumTraffic(traffic, (it) => it.Route === route.Name).recent;
+    return requests > errors ? toneOf(route) : "bad";
+  });
+}
 
 function outageOf({ problems }: Application, wanted: Service[], routes: (Tone | "stopped")[]) {
   const critical = problems.filter((it) => it.Severity === "critical");
