@@ -121,9 +121,11 @@ export function setImage(service: Service): Action<"image" | "canary"> {
   };
 }
 
-export const rollBack = ({ ID, Spec }: Service, to: number): Action => ({
+export const rollBack = ({ ID, Spec }: Service, to: number, warning?: string): Action => ({
   verb: "Roll back",
   object: `${Spec.Name} to version ${to}`,
+  text: warning,
+  danger: !!warning,
   needs: toChange(stackIn(Spec.Labels)),
   definedBy: stackIn(Spec.Labels),
   command: () => ["svc", "rollback", `--to=${to}`, Spec.Name],

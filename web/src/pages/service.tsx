@@ -48,6 +48,7 @@ import {
 import { isOfRelease, isUnfinished, useProgress, withCanary } from "../state/progress";
 import { releaseMarks } from "../state/releases";
 import { type Route, servingState, useRoutes, useTraffic } from "../state/routes";
+import { lastGoodVersion, waysBack } from "../state/versions";
 import { volumeState } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Card, Loaded, Missing, Note, Page, Tabs, Warnings } from "../ui/layout";
@@ -81,8 +82,7 @@ function Details({ service }: { service: Service }) {
   const history = useLoad(service.ID, loadHistory, { on: [service.Version.Index] });
   const [routes, traffic] = [useRoutes(), useTraffic({ service: name }).data];
   const own = routes.data?.filter((it) => it.ServiceID === service.ID) ?? [];
-  // The button never leads back to a version that has failed.
-  const previous = history.data?.slice(0, -1).findLast((it) => it.Rollout === "completed");
+  const previous = lastGoodVersion(history.data);
   const routeCard = <RouteCard services={[service]} {...{ routes, traffic }} />;
   return (
     <Page
@@ -219,23 +219,34 @@ const ROLLOUTS = {
 };
 
 function Versions({ service, history }: { service: Service; history: History }) {
+  // Some changes are hidden from a viewer.
+  const seesAll = canWrite(toChange(stackOf(service)));
   return (
     <Loaded from={history}>
       {(versions) =>
-        versions.toReversed().map((it, age) => (
-          <Version
-            key={it.Version}
-            of={it}
-            state={ROLLOUTS[it.Rollout]}
-            back={age > 0 && <Do action={rollBack(service, it.Version)} />}
-          >
-            {it.Changes ? (
-              <Changes changes={it.Changes} />
-            ) : (
-              <p class="muted">The oldest version that is kept.</p>
-            )}
-          </Version>
-        ))
+        waysBack(versions)
+          .toReversed()
+          .map((it, age) => (
+            <Version
+              key={it.Version}
+              of={it}
+              state={ROLLOUTS[it.Rollout]}
+              back={
+                age > 0 &&
+                (it.isLikeCurrent && seesAll ? (
+                  <span class="muted">Same as the current one</span>
+                ) : (
+                  <Do action={rollBack(service, it.Version, it.warning)} />
+                ))
+              }
+            >
+              {it.Changes ? (
+                <Changes changes={it.Changes} />
+              ) : (
+                <p class="muted">The oldest version that is kept.</p>
+              )}
+            </Version>
+          ))
       }
     </Loaded>
   );
