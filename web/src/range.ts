@@ -16,6 +16,9 @@ function timeMs(text: string) {
   return count ? Date.now() - Number(count) * (unit === "h" ? 3600_000 : 60_000) : Date.parse(text);
 }
 
+export const isReversed = ({ since, until }: Range) =>
+  !!since && !!until && timeMs(until) < timeMs(since);
+
 export const isWithin = ({ since, until }: Range, time: string) =>
   (!since || Date.parse(time) >= timeMs(since)) && (!until || Date.parse(time) <= timeMs(until));
 

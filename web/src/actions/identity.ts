@@ -58,7 +58,7 @@ const secondsOf = (days: string) => (days ? 86_400 * Number(days) : null);
 async function makeInvitation(name: string, body: Partial<V1["NewInvitation"]>) {
   const { Link } = await v1("post", "/users/{name}/invitation", { name, body });
   return {
-    text: `Send this command to \`${name}\` in private. It logs one computer in, works for a day, and is not shown again.`,
+    text: `Send this command to \`${name}\` in private. It logs one computer in, works for a day, and is not shown again. Tell them to run \`shoal ui --link\` afterwards, which prints a link that opens this dashboard.`,
     value: `shoal user login ${Link}`,
   };
 }

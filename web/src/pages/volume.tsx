@@ -195,6 +195,7 @@ function About({ volume }: { volume: Volume }) {
   const { UsedBy, Stack, SizeBytes, Policy, LastOperation: ended } = volume;
   const storage = volume.Layout === "btrfs" ? "btrfs, with snapshots" : "A directory";
   const mayBeConversion = ended?.Kind === "move" && volume.Layout === "btrfs";
+  const kind = ended?.Kind === "adoption" ? "switch to other data" : ended?.Kind;
   const foreign = "Shared storage, a device or a plugin. Use its own tools for backups and copies.";
   return (
     <Card title="Volume" aside={<Do action={setSharing(volume)} />}>
@@ -211,15 +212,14 @@ function About({ volume }: { volume: Volume }) {
             : volume.Together.map((id) => (
                 <Link to="volumes" name={id} text={cluster.value.volume.get(id)?.Name} />
               )),
-          [`Last ${mayBeConversion ? "move or conversion" : ended?.Kind}`]: ended &&
-            !ended.Error && (
-              <>
-                <When time={ended.At} />
-                {ended.StoppedMs > 0 &&
-                  ended.Kind !== "failover" &&
-                  `, with a stop of ${latency(ended.StoppedMs)}`}
-              </>
-            ),
+          [`Last ${mayBeConversion ? "move or conversion" : kind}`]: ended && !ended.Error && (
+            <>
+              <When time={ended.At} />
+              {ended.StoppedMs > 0 &&
+                ended.Kind !== "failover" &&
+                `, with a stop of ${latency(ended.StoppedMs)}`}
+            </>
+          ),
           ID: code(volume.ID),
         }}
       />
@@ -253,10 +253,9 @@ function SetAside({ volume }: { volume: Volume }) {
         keyOf={(it) => `${it.Name}@${it.NodeID}`}
         columns={[
           { title: "Name", cell: (it) => it.Name },
-          { title: "Node", class: "wide", cell: (it) => nodeLink(it.NodeID) },
+          { title: "Node", cell: (it) => nodeLink(it.NodeID) },
           {
             title: "Replaced",
-            class: "wide",
             cell: (it) =>
               it.IsNewer ? "It is not older than the volume" : <When time={it.ReplacedAt} />,
           },

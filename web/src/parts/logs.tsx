@@ -5,7 +5,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Task } from "../api/docker";
 import { type LogFilter, type LogSource, taskLogs } from "../api/logs";
 import { counted, naturally } from "../format";
-import { isWithin, type Range } from "../range";
+import { isReversed, isWithin, type Range } from "../range";
 import { cluster } from "../state/cluster";
 import { type Loading, useSettled } from "../state/load";
 import { byTime, KEPT_LINES_MAX, type Numbered, readFile, useLines } from "../state/log";
@@ -157,6 +157,7 @@ function useProbeFilter(lines: Numbered[], search: string) {
 }
 
 function Nothing({ search, since, until }: LogFilter) {
+  if (isReversed({ since, until })) return <Empty icon="events" title="“To” is before “From”" />;
   if (search) return <Empty icon="search" title="No line matches" />;
   if (!since && !until) return <Empty icon="events" title="No output yet" />;
   const text = "The log of a task that was removed is kept for a day.";

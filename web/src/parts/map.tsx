@@ -50,7 +50,10 @@ export function ClusterMap() {
           </header>
           <p class="muted">
             {nodeRole(node)} ·{" "}
-            {counted(tasks.length, node.Status.State === "down" ? "lost task" : "task")}
+            {counted(
+              tasks.length,
+              tasks.length && node.Status.State === "down" ? "lost task" : "task",
+            )}
           </p>
           {seesMachines() && (
             <dl class="load">

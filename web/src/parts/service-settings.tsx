@@ -8,8 +8,10 @@ import {
   removeVariable,
   valueOf,
 } from "../actions/variables";
+import { hasRole } from "../api/client";
 import type { Service } from "../api/docker";
 import { sortedBy } from "../format";
+import { stackOf } from "../state/objects";
 import { Do } from "../ui/action";
 import { Card, Facts } from "../ui/layout";
 import { Table } from "../ui/table";
@@ -17,6 +19,8 @@ import { code } from "../ui/text";
 import { resources } from "./settings";
 
 export function Variables({ service }: { service: Service }) {
+  const stack = stackOf(service);
+  const seesThem = stack ? hasRole("deployer", stack) : hasRole("admin");
   // Variables often hold passwords, and this page is shown to others. Each value takes a click.
   const value = (variable: string) => (
     <details>
@@ -29,7 +33,10 @@ export function Variables({ service }: { service: Service }) {
       <Table
         rows={sortedBy(service.Spec.TaskTemplate.ContainerSpec.Env ?? [], nameOf)}
         keyOf={nameOf}
-        empty={{ icon: "services", title: "No variables" }}
+        empty={{
+          icon: "services",
+          title: seesThem ? "No variables" : "Variables are hidden from viewers",
+        }}
         columns={[
           { title: "Name", value: nameOf, cell: (it) => code(nameOf(it)) },
           { title: "Value", cell: value },

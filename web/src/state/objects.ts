@@ -55,8 +55,13 @@ export const ports = ({ Endpoint }: Service) =>
   (Endpoint.Ports ?? []).map((it) => `${it.PublishedPort ?? ""}:${it.TargetPort}/${it.Protocol}`);
 
 /** Such as `2 of 3 replicas`. */
-export const replicasOf = ({ ServiceStatus: counts }: Service) =>
-  `${counts?.RunningTasks ?? 0} of ${counted(counts?.DesiredTasks ?? 0, "replica")}`;
+export function replicasOf({ ServiceStatus: counts }: Service) {
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = counts ?? {};
+  const replicas = counted(desired, "replica");
+  return running > desired
+    ? `${replicas} and ${running - desired} extra`
+    : `${running} of ${replicas}`;
+}
 
 export const isJob = ({ Spec: { Mode } }: Service) => !!(Mode.ReplicatedJob ?? Mode.GlobalJob);
 
