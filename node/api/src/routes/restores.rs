@@ -49,9 +49,10 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Restores> {
     let body = call.body;
-    let names: Vec<_> = body.volume.iter().chain(&body.new_name).map(String::as_str).collect();
-    let object = names.join(" as ");
-    api.audit.object(&object, None);
+    let object = |volume: Option<&str>| {
+        Vec::from_iter(volume.into_iter().chain(body.new_name.as_deref())).join(" as ")
+    };
+    api.audit.object(&object(body.volume.as_deref()), None);
     let source = match (&body.volume, body.all) {
         (Some(text), false) => Some(find_if_known(&api, text).await?),
         (None, true) if body.snapshot.is_none() && body.new_name.is_none() && !body.only => None,
@@ -60,7 +61,9 @@ async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Re
         }
         _ => return Err(ApiError::field("Volume", "give either a volume or `All`")),
     };
-    api.audit.object(&object, source.as_ref().and_then(|(_, volume)| volume.as_ref()?.stack()));
+    if let Some((_, Some(volume))) = &source {
+        api.audit.object(&object(Some(&volume.name)), volume.stack());
+    }
     let goal = match (source.as_ref().map(|(named, _)| named.clone()), &body.new_name) {
         (None, _) => Goal::All,
         (Some(source), Some(text)) => {
