@@ -84,7 +84,8 @@ fn why(voters: &[Member], lasted: Duration, name: impl Fn(NodeId) -> String) -> 
         .filter(|voter| !voter.reachable)
         .map(|voter| format!("`{}`", name(voter.node_id)));
     Some(format!(
-        "as it reaches only {reachable} of {all} managers; start or unlock {}, or repair the network",
+        "as it reaches only {reachable} of {all} managers; start or unlock {}, or repair the network. \
+         If a missing manager is running, `shoal status` on it says what is wrong",
         listed(missing)
     ))
 }

@@ -10,7 +10,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
     use Severity::{Critical, Notice};
     match (condition.kind, condition.severity, condition.subject) {
         (Kind::QuorumLost, ..) => {
-            "Running tasks keep serving, unless they are set to stop when they are cut off. Nothing is deployed, moved or backed up until most managers are back."
+            "Tasks on the missing machines may be down, and nothing is replaced, deployed or backed up until most managers are back. Other tasks keep running, unless they are set to stop when they are cut off."
         }
         (Kind::QuorumFragile, ..) => {
             "This alone does not affect visitors or data. If one more manager fails, nothing can be deployed or moved until it is back."
@@ -48,6 +48,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         }
         (Kind::UpdateStuck, ..) => {
             "The new version is not fully live. If any replica was not updated yet, it keeps the old version."
+        }
+        (Kind::UpdateRolledBack, Notice, _) => {
+            "Another service made the deployment fail. The stack runs a mix of two versions until you deploy again."
         }
         (Kind::UpdateRolledBack, ..) => {
             "Services that went back serve their previous version, until you correct the fault and deploy again. A rollback does not undo what the new version or a migration has written."

@@ -3,6 +3,7 @@
 use super::inputs::{About, Cause, DAY, Finding, GRACE, HOUR, Inputs};
 use super::jobs;
 use super::replicas::{Place, Replicas, count, places};
+use crate::rules::arguments::is_plain;
 use crate::rules::crashes::Crashes;
 use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::rollback::outdated_secret;
@@ -262,20 +263,28 @@ fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<
     let reversal = stack.deployment.reversal.as_ref()?;
     let member = stack.deployment.members.iter().find(|member| member.id == Some(service.id))?;
     let Some(Fate::Stays(why)) = &member.fate else { return None };
-    let is_news = reversal.cause.is_some()
-        && inputs.now.since(reversal.started_at) < DAY
+    let failed = reversal.cause.as_deref()?;
+    let is_news = inputs.now.since(reversal.started_at) < DAY
         && member.change?.version == service.history.replaced + 1;
     let cause = match why {
         StayReason::IsJob | StayReason::WasChanged => return None,
         StayReason::Refused(_) => Cause::Quoted(why.to_string()),
-        StayReason::HasData | StayReason::AfterJob(_) | StayReason::IsNew => {
-            Cause::Own(why.to_string())
-        }
+        StayReason::AfterJob(job) => Cause::Own(format!(
+            "job `{job}` has already run, and the previous version may not work with its changes"
+        )),
+        StayReason::HasData | StayReason::IsNew => Cause::Own(why.to_string()),
     };
     let reason = format!(
         "service `{}` keeps version {} of stack `{}`, although that deployment was rolled back",
         about.name, stack.current.number, stack.name
     );
-    let command = format!("shoal stack wait {}", stack.name);
-    is_news.then(|| about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command))
+    // The service that has failed has the warning, and comes first.
+    let is_bystander = failed != service.spec.name && !matches!(why, StayReason::Refused(_));
+    let command = if is_bystander && is_plain(failed) {
+        format!("shoal svc explain {failed}")
+    } else {
+        explain(about)
+    };
+    let finding = about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command);
+    is_news.then(|| finding.graded(Severity::Notice, is_bystander))
 }
