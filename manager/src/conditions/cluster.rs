@@ -5,7 +5,9 @@ use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
 use crate::rules::arguments;
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
-use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus};
+use shoal_model::{
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -158,8 +160,14 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     let has_new_log = node.spec.role == NodeRole::Manager
         && node.logs_replaced_at.last().is_some_and(|at| inputs.now.since(*at) < DAY);
     vec![
-        // The tasks that are still wanted there are those that could not move.
-        node.is_down().then(|| down("is down", "ps --filter desired-state=running")),
+        node.is_down().then(|| {
+            // The tasks that are still wanted there are those that could not move.
+            if inputs.state.tasks_by_node(node.id).any(|task| task.desired == TaskState::Running) {
+                return down("is down", "ps --filter desired-state=running");
+            }
+            // No command starts a machine, and only its owner knows the address of a new one.
+            about.warning(Kind::NodeDown, &format!("node `{name}` is down"), "shoal machine replace --help")
+        }),
         node.disk_shortage().map(|shortage| {
             let reason = format!("node `{name}` is {shortage}, and takes no new tasks");
             about.warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))

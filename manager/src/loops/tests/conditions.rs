@@ -532,3 +532,8 @@ fn a_drain_that_stops_a_task_with_data_is_named_as_the_cause() {
          !",
     );
 }
+
+#[test]
+fn a_dead_node_without_tasks_does_not_lead_to_an_empty_list() {
+    check("kill b\nwait 20\n! node_down:b:warning\nsays shoal machine replace");
+}
