@@ -75,9 +75,13 @@ fn summary(status: &Status) -> String {
             let machine = format!("{node}, which runs no manager; ask a manager about the cluster");
             vec![("Machine", machine), containers]
         }
+        Scope::Cluster if status.stale => vec![
+            ("Leader", "none; other problems below are what this manager knew last".to_owned()),
+            ("Nodes", "unknown without a leader".to_owned()),
+            ("Services", "unknown without a leader".to_owned()),
+        ],
         Scope::Cluster => {
-            let leader = status.leader.as_deref();
-            let leader = leader.unwrap_or("none; the rest is what this manager knew last");
+            let leader = status.leader.as_deref().unwrap_or("none");
             let nodes = format!("{} up, with {} managers", of(&status.nodes), of(&status.managers));
             vec![("Leader", leader.to_owned()), ("Nodes", nodes), ("Services", services(status))]
         }
@@ -193,5 +197,13 @@ mod tests {
              Began 3 minutes ago. Next step: shoal node ps a\n\n\
              `shoal status --all` shows 2 more.\n"
         );
+    }
+
+    #[test]
+    fn old_counts_are_not_shown_without_a_leader() {
+        let nodes = Count { ready: 3, total: 3 };
+        let text =
+            summary(&Status { scope: Scope::Cluster, stale: true, nodes, ..Status::default() });
+        assert!(text.contains("unknown") && !text.contains("3 of 3"), "{text}");
     }
 }
