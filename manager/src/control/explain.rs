@@ -252,9 +252,8 @@ fn explain_update(
                 fix_of_new_task(state, service, tasks)
                     .map_or_else(|| crashes::see_logs(name), str::to_owned)
             ),
-            None => {
-                "the update is waiting to see that its new tasks stay up, or is pausing between two batches".to_owned()
-            }
+            None => "the update is waiting before its next step (--update-monitor, --update-delay)"
+                .to_owned(),
         },
     })
 }
@@ -280,7 +279,7 @@ fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -
     let name = &service.spec.name;
     let running = state
         .tasks_by_service(service.id)
-        .filter(|task| task.desired == TaskState::Running && serves(state, task))
+        .filter(|task| task.desired == TaskState::Running && is_known_to_serve(state, task))
         .filter(|task| !service.is_canary(task))
         .count();
     let wanted = match service.spec.mode {
@@ -326,7 +325,14 @@ fn newest_of_slots<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
 fn is_fine(state: &State, task: &Task) -> bool {
     let unwanted = task.desired > TaskState::Running;
     let is_done = task.of_job && task.status.state == TaskState::Complete;
-    is_done || (!unwanted && serves(state, task)) || (unwanted && task.status.state.is_terminal())
+    is_done
+        || (!unwanted && is_known_to_serve(state, task))
+        || (unwanted && task.status.state.is_terminal())
+}
+
+/// The last report of a node that has fallen silent proves nothing.
+fn is_known_to_serve(state: &State, task: &Task) -> bool {
+    serves(state, task) && unreachable_node(state, task).is_none()
 }
 
 /// Why a global service has no task at all: no node fits, so that there is none to explain.
@@ -395,6 +401,9 @@ fn explain_task(
         explain_end(state, task, crashes.account(task), &mut explanation);
     } else if let Some(text) = unreachable_node(state, task) {
         explanation.reason = text;
+        if word == "running" {
+            "unknown".clone_into(&mut explanation.state);
+        }
         // A task that is no longer wanted needs nothing from its node.
         if task.desired <= TaskState::Running {
             "bring the node back; if it stays away, the task moves to another node, unless its volume keeps it there"

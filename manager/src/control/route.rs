@@ -175,7 +175,13 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     let mut lines = Vec::from_iter(missing);
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));
-        lines.extend(conditions(state, service.id).map(|found| found.reason().to_owned()));
+        let this_command = format!("shoal svc explain {}", service.spec.name);
+        for found in conditions(state, service.id) {
+            lines.push(found.reason().to_owned());
+            if found.command != this_command {
+                lines.push(format!("  to fix: find the cause with `{}`", found.command));
+            }
+        }
     }
     lines.extend(crate::rules::labels::explain(state, service.id));
     lines
