@@ -37,5 +37,23 @@ pub(crate) fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instan
 
 /// The status that a task starts with here.
 pub(crate) fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
-    TaskStatus { at: now, refusals: Vec::new(), ..task.status.clone() }
+    // An agent that has lost its records also gets the tasks that failed long ago. Those must not look like new failures.
+    let at = if task.status.state.is_terminal() { task.status.at } else { now };
+    TaskStatus { at, refusals: Vec::new(), ..task.status.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_failure_keeps_its_time() {
+        use shoal_model::{TaskId, TaskState, testing};
+        let (then, now) = (Timestamp::from_seconds(1), Timestamp::from_seconds(900));
+        for (state, expected) in [(TaskState::Failed, then), (TaskState::Assigned, now)] {
+            let status = TaskStatus { at: then, ..testing::status(state) };
+            let task = Task { status, ..testing::task(TaskId::from_bits(1)) };
+            assert_eq!(first_status(&task, now).at, expected);
+        }
+    }
 }
