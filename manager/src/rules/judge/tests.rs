@@ -290,6 +290,13 @@ fn a_failing_route_raises_an_alarm_within_half_a_minute_and_ends_it_when_it_is_m
 }
 
 #[test]
+fn no_alarm_begins_after_the_outage_has_ended() {
+    let outage: Program = |_, second| Some(if second < 8 { 1.0 } else { 0.0 });
+    let alarms = alarms(outage, &[Load { per_second: 50.0, ..CROWD }], 0);
+    assert!(alarms.iter().all(Option::is_none), "{alarms:?}");
+}
+
+#[test]
 fn good_probes_do_not_lower_the_degree_of_an_alarm() {
     let alarms = alarms(ALL_BUT_FRONT_PAGE, &[Load { per_second: 1.0, ..CROWD }], 0);
     let first = alarms.iter().flatten().next();

@@ -77,7 +77,9 @@ impl Watch {
         let found = self.failing(now);
         if found.is_some() == self.is_raised {
             self.differs_since = None;
-        } else if now >= *self.differs_since.get_or_insert(now) + PERSISTENCE {
+        } else if now >= *self.differs_since.get_or_insert(now) + PERSISTENCE
+            && (self.is_raised || !self.serves_newest(now))
+        {
             self.is_raised = !self.is_raised;
             self.differs_since = None;
         }
@@ -117,6 +119,13 @@ impl Watch {
             && without_each(&latest.paths).any(|rest| rest.failed == 0);
         let has_recovered = is_one_path || is_well(latest.visitors());
         ((is_widespread || is_confirmed) && !has_recovered).then_some(degree)
+    }
+
+    /// Whether the last visitors were all served. An alarm that began now might tell of an outage that is over.
+    fn serves_newest(&self, now: Duration) -> bool {
+        let slices = self.recent.last(WINDOW, now).map(Tally::visitors);
+        let newest = slices.filter(|counts| counts.served > 0 || counts.failed > 0).last();
+        newest.is_some_and(|counts| counts.failed == 0)
     }
 
     fn is_suspect(&self, all: &Tally, now: Duration) -> bool {
