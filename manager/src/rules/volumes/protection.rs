@@ -133,6 +133,7 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         let name = &volume.name;
         let now = spec.volumes.get(key).unwrap_or(&nothing);
         let next = followed(&volume.policy, &volume.declared, now);
+        warnings.extend(conversion_warning(name, &volume.policy, &next));
         let is_left_out = |part: Protection| !part.is_in(now) && !now.off.contains(&part);
         if let Some((kept, off)) = listed(|part| part.is_in(&next) && is_left_out(part))
             && should_declare(state, spec, key)
@@ -153,6 +154,18 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// What it costs to give a volume that exists its first snapshots or copies.
+fn conversion_warning(name: &str, before: &VolumePolicy, next: &VolumePolicy) -> Option<String> {
+    let room = if next.image_size_bytes().is_some() {
+        ". It then takes 2.5 times its `size` on its node and on each node with a copy, unless Shoal's data is on btrfs there"
+    } else {
+        ""
+    };
+    (next.needs_snapshots() && !before.needs_snapshots()).then(|| {
+        format!("volume `{name}` will be converted for snapshots and copies, which restarts the tasks that use it{room}")
+    })
 }
 
 /// Whether the spec is expected to declare the volume's settings. Outside of stacks, commands are the usual way.
@@ -271,5 +284,13 @@ mod tests {
         ] {
             assert_eq!(turned_on(&policy(present), &policy(then)), policy(expected));
         }
+    }
+
+    #[test]
+    fn only_the_first_copies_warn_of_a_restart_and_of_disk_space() {
+        let warning =
+            |before| conversion_warning("data", &policy(before), &policy("copies=2 size"));
+        assert!(warning("").is_some_and(|it| it.contains("restarts") && it.contains("2.5 times")));
+        assert_eq!(warning("copies=1 size"), None);
     }
 }
