@@ -148,7 +148,10 @@ pub(super) async fn acknowledge(client: &Client, name: &str) -> Result<()> {
         volume.name,
         volumes::local(at)
     ))?;
-    let mut kept = volume.former.iter().filter(|former| former.kept);
+    // What older restores and failovers have set aside has nothing to do with this one.
+    let kept = volume.former.iter().filter(|former| former.kept);
+    let newest = kept.clone().map(|former| former.epoch).max();
+    let mut kept = kept.filter(|former| Some(former.epoch) == newest);
     kept.try_for_each(|former| print(&format!("{}\n", volumes::set_aside(&volume, former))))
 }
 
