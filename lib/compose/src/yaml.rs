@@ -27,8 +27,9 @@ pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
     let mut documents = Vec::new();
     let text = repaired(text);
     for event in Parser::new_from_str(&text) {
-        let (event, span) = event
-            .map_err(|err| Node { line: err.marker().line(), ..top.clone() }.error(err.info()))?;
+        let (event, span) = event.map_err(|err| {
+            Node { line: err.marker().line(), ..top.clone() }.error(with_advice(err.info()))
+        })?;
         let mut node = place(open.last(), &top, span.start.line());
         files.spend(size_of::<Node>()).map_err(|err| node.error(err))?;
         let too_deep =
@@ -84,6 +85,14 @@ pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
         open.last_mut().map_or(&mut documents, |parent| &mut parent.items).push(node);
     }
     Ok(documents)
+}
+
+/// YAML takes a schedule such as `*/5 * * * *` for an alias.
+fn with_advice(error: &str) -> String {
+    if error.contains("unknown anchor") || error.contains("anchor or alias") {
+        return format!("{error}; if a value begins with `*`, as a schedule may, put it in quotes");
+    }
+    error.to_owned()
 }
 
 /// The text that the parser is given. It has the same lines and values.
@@ -242,5 +251,18 @@ pub(crate) fn quoted(text: &str, was_plain: bool) -> String {
         text.to_owned()
     } else {
         serde_json::Value::from(text).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schedule_without_quotes_gets_advice() {
+        let error = Parser::new_from_str("x-schedule: */5 * * * *")
+            .find_map(std::result::Result::err)
+            .unwrap();
+        assert!(with_advice(error.info()).ends_with("put it in quotes"));
     }
 }

@@ -106,8 +106,8 @@ pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<S
     let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
     let warning = |used: &SecretRef| {
         format!(
-            "service `{}` keeps the data that it has of secret `{}`, because a job or an update has failed with the \
-             newer data: if that is right all the same, deploy the files or update the secret again",
+            "service `{}` still uses the older data of secret `{}`, because a job or an update has failed with the \
+             newer data. If the newer data is correct, deploy the files or update the secret again",
             spec.name, used.name
         )
     };

@@ -42,6 +42,10 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     let node = node.trim().trim_matches('"').to_owned();
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     if request.force_new_cluster {
+        print(
+            "Lost machines may still be shown as up for a moment. For each one that stays off, run \
+             'shoal node declare-off NODE', so that no volume waits for it.\n\n",
+        )?;
         super::user::warn_of_old_logins(client).await;
     }
     print_join_command(client, Role::Worker).await?;

@@ -105,7 +105,7 @@ pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, C
             "the repository of {what} is damaged; {REPAIR_ADVICE}: {damage}"
         ))),
         None => Ok(format!(
-            "The repository of {what} is sound: all of its data is there, and part {} of {} was read.\n",
+            "The repository of {what} is sound: nothing is missing. Each check also reads back a part of the data, and this one read part {} of {}.\n",
             check.part, check.parts
         )),
     }

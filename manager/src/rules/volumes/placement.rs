@@ -89,7 +89,13 @@ pub(crate) fn check_storage(state: &State, volume: &Volume, node: &Node) -> Resu
         .iter()
         .any(|former| former.node_id == node.id && former.aside_as.is_none())
     {
-        return Err(UnfitNode::OldData { node: node.display_name() });
+        let is_silent = state.ready_node(node.id).is_none();
+        let node = node.display_name();
+        return Err(if is_silent {
+            UnfitNode::Silent { node }
+        } else {
+            UnfitNode::OldData { node }
+        });
     }
     Ok(())
 }

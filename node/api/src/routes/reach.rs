@@ -70,6 +70,13 @@ async fn tunnel(
         ask(&api, MayEnter(task.id)).await?;
         require_confining(&node)?;
     }
+    if matches!(purpose, Some(Purpose::Exec)) && task.of_job && task.status.state.is_terminal() {
+        let job = &task.service_name;
+        let text = format!(
+            "job `{job}` is not running now: `shoal svc run {job} COMMAND` runs a command in a new task"
+        );
+        return Err(ApiError::new(StatusCode::CONFLICT, text));
+    }
     let target = match port {
         Some(port) => Target::Port { container_id, port: port.get() },
         None if api.caller.is_admin() => Target::Api,

@@ -46,7 +46,8 @@ const PREFACE: &str = "\
 # Report of `shoal doctor`
 
 This file has the names, addresses and states of your machines and of what runs on them. It leaves out secrets, keys, tokens,
-environments, command lines, labels, logs, and the texts of errors that may quote them. Please read it before you send it.
+environments, command lines, labels, logs, and the texts of errors that may quote them. A condition may name a placement constraint
+with its label. Please read the file before you send it.
 ";
 
 /// Writes the report to `path`, or else to a new file in the working directory. `checks` are those of `doctor`.

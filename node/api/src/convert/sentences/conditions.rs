@@ -11,6 +11,9 @@ pub(super) fn tell(facts: &Facts<'_>) -> Option<Told> {
     let kind = facts.get("kind")?;
     let (_, begin, end) = SENTENCES.iter().find(|row| row.0.as_str() == kind)?;
     let (tone, text) = match (facts.action(), facts.get("severity")) {
+        ("begin", Some("critical")) if kind == Kind::ReplicasMissing.as_str() => {
+            (Tone::Bad, &"Service NAME is down.")
+        }
         ("begin", Some("critical")) => (Tone::Bad, begin),
         ("begin", Some("notice")) => (Tone::Neutral, begin),
         ("end", Some("notice")) => (Tone::Neutral, end),
