@@ -77,7 +77,8 @@ begin_visits() {
     soon visit
     soon has_answers overlay
     : >out/overlay
-    (while kill -0 $$ && sleep 0.5; do visit || echo failed; done >>out/route 2>&1 8>&- 9<&-) &
+    # Without `exec`, the shell would keep copies of both descriptors, and the test would never see the script end.
+    (exec 8>&- 9<&-; while kill -0 $$ && sleep 0.5; do visit || echo failed; done >>out/route 2>&1) &
     disown
 }
 has_answers() { grep -qx '[0-9a-f]\{12\}' "out/$1"; }
@@ -163,7 +164,8 @@ failover() {
     soon is 'Ready Ready Ready Ready Ready' docker node ls --format '{{.Status}}'
     soon is 'Leader Reachable Reachable' managers
     upsets >upsets.accepted
-    true_conditions+='|node_down|quorum_fragile'
+    # The manager that was cut off sends an alert of its own.
+    true_conditions+='|node_down|quorum_fragile|quorum_lost'
 }
 
 timed joining form
