@@ -144,16 +144,9 @@ impl RaftHandle {
         let (writer, ended) = WriterHandle::start(journal, &executor, sync_time, stop.clone())?;
         let syncs = writer.syncs.clone();
         let log = LogStore::new(image, writer);
-        let book = AddressBook::default();
-        let contacts = Contacts::default();
-        let network = Network {
-            own_id: options.raft_id,
-            connector: Arc::clone(&options.connector),
-            book: book.clone(),
-            contacts: contacts.clone(),
-            timing: options.timing,
-            files: files.clone(),
-        };
+        let network = new_network(&options, files.clone());
+        let book = network.book.clone();
+        let contacts = network.contacts.clone();
         let started = start_library(&executor, config, network, log.clone(), applier).await;
         let raft = started.map_err(|err| StartError::Raft {
             raft_id: options.raft_id,
@@ -180,16 +173,11 @@ impl RaftHandle {
         };
         drop(executor.spawn(watcher.run()));
         let own_id = options.raft_id;
+        let server =
+            Server { own_id, raft: raft.clone(), files, contacts, roster, stop: stop.clone() };
         let inner = Inner {
-            old_snapshots_kept: Arc::clone(&files.old_kept),
-            server: Server {
-                own_id,
-                raft: raft.clone(),
-                files,
-                contacts,
-                roster,
-                stop: stop.clone(),
-            },
+            old_snapshots_kept: Arc::clone(&server.files.old_kept),
+            server,
             raft,
             own_id,
             own: own_peer(&options),
@@ -629,6 +617,17 @@ impl RaftHandle {
             }
             sleep(LEASE_RETRY).await;
         }
+    }
+}
+
+fn new_network(options: &RaftOptions, files: Files) -> Network {
+    Network {
+        own_id: options.raft_id,
+        connector: Arc::clone(&options.connector),
+        book: AddressBook::default(),
+        contacts: Contacts::default(),
+        timing: options.timing,
+        files,
     }
 }
 
