@@ -11,6 +11,8 @@ const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/
 /// Paths that identify a data or exec root of Docker. Shoal made the last one when it found one of the others there.
 const DOCKER_MARKS: [&str; 6] =
     ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
+/// Paths that only a data root of Shoal has. Any one is enough, because a damaged disk may have lost the others.
+const OWN_MARKS: [&str; 3] = ["format", "images/lock", "certs/node.crt"];
 
 /// Why this version can't use a data root.
 #[derive(Debug, thiserror::Error)]
@@ -43,8 +45,7 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     let root = if root.is_absolute() { root.to_owned() } else { std::path::absolute(root)? };
     let has = |name: &str| root.join(name).exists();
     let is_default = DOCKER_DEFAULTS.iter().any(|default| root == Path::new(default));
-    // `shoal doctor` asks this for any user, and only root can look into `images`.
-    let is_ours = root.join("images/lock").try_exists().unwrap_or(has("format"));
+    let is_ours = OWN_MARKS.into_iter().any(has);
     let is_dockers = !is_ours && (is_default || DOCKER_MARKS.into_iter().any(has));
     Ok(if is_dockers { root.join(BESIDE_DOCKER) } else { root })
 }
@@ -105,6 +106,17 @@ pub(crate) fn engine_id(data_root: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_root_that_has_lost_its_images_is_not_taken_for_dockers() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        // Shoal makes this too, for cAdvisor.
+        std::fs::create_dir(root.join("image")).unwrap();
+        assert_eq!(apart_from_docker(root).unwrap(), root.join("shoal"));
+        check_format(root).unwrap();
+        assert_eq!(apart_from_docker(root).unwrap(), root);
+    }
 
     #[test]
     fn only_data_of_a_supported_format_is_opened() {
