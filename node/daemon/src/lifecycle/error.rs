@@ -55,8 +55,10 @@ impl LifecycleError {
     pub(super) fn way_back(&self) -> &'static str {
         match self {
             Self::Files(FilesError::Damaged { .. } | FilesError::Unusable { .. }) => {
-                "; join the cluster again with `shoal join`: the node keeps its identity as long \
-                 as `node.key` is intact"
+                ". If you have a copy of the folder `certs`, put it back and restart the daemon; with autolock the \
+                 key is in `keys.sealed` there. Otherwise join the cluster again with `shoal join`. If the key is \
+                 lost, that makes a new node and stops the tasks here: then remove the old node with `shoal node rm`, \
+                 and take the data of each volume over with `shoal volume adopt`"
             }
             _ => "",
         }
