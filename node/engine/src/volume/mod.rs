@@ -105,7 +105,7 @@ impl VolumeDir {
             if is_leftover(&entry) {
                 continue;
             }
-            match disk::read_record_or_spare::<VolumeRecord>(&entry.path().join(RECORD_FILE)) {
+            match read_or_rebuild(&entry.path()) {
                 Ok(Some(record)) => {
                     // A volume that was set aside has only been renamed.
                     let name = entry.file_name().to_string_lossy().into_owned();
@@ -211,6 +211,32 @@ impl VolumeDir {
             used_by: Vec::new(),
         }
     }
+}
+
+/// The record of the volume in `home`. One that is gone is made anew if the data is there, without labels and options.
+///
+/// An empty or mounted directory may be the mount point of a device or a plugin. As a plain volume it would let a database
+/// start without its data, so it gets no record.
+fn read_or_rebuild(home: &Path) -> Result<Option<VolumeRecord>> {
+    let path = home.join(RECORD_FILE);
+    let found = disk::read_record_or_spare(&path)?;
+    let data = home.join("_data");
+    let has_files = || fs::read_dir(&data).is_ok_and(|mut entries| entries.next().is_some());
+    if found.is_some() || crate::host::mounts::is_mounted(&data)? || !has_files() {
+        return Ok(found);
+    }
+    let record = VolumeRecord {
+        name: home.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+        created: crate::clock::now(),
+        labels: Labels::new(),
+        options: BTreeMap::new(),
+        anonymous: false,
+        plugin: None,
+    };
+    shoal_atomic_file::state::note_damage(&path);
+    tracing::warn!(path = %path.display(), "a volume's record was lost, and is made anew");
+    disk::write_record_and_spare(&path, &record, Durability::Synced)?;
+    Ok(Some(record))
 }
 
 /// Half made or half removed.
