@@ -189,8 +189,10 @@ fn holding(volume: &Volume, reported: Held) -> Held {
 }
 
 fn made(reported: MadeBackup) -> MadeBackup {
-    let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning, split } = reported;
+    let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning, split, lacks_earlier } =
+        reported;
     MadeBackup {
+        lacks_earlier,
         snapshot: printable_bytes(&snapshot, NAME_BYTES_MAX),
         size_bytes: size_bytes.min(BYTES_MAX),
         added_bytes: added_bytes.min(BYTES_MAX),

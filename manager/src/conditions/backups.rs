@@ -63,7 +63,7 @@ pub(super) fn of_volume(
     });
     vec![
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
-        subject.damaged(&backups.checks),
+        subject.damaged(&backups.checks).or_else(|| subject.begun_anew(backups, argument)),
         subject.unchecked(&backups.checks, policy.check_every, inputs.now),
         subject.too_small(backups, policy, argument),
         subject.split(inputs, volume, policy),
@@ -152,6 +152,17 @@ impl Protected<'_> {
         let damage = checks.damage()?;
         let reason = format!("the repository of {} is damaged; {REPAIR_ADVICE}", self.what);
         Some(self.with_check(Kind::RepositoryDamaged, &reason).quoting(damage))
+    }
+
+    fn begun_anew(&self, backups: &Backups, argument: &str) -> Option<Finding> {
+        backups.last_success.as_ref().filter(|last| last.made.lacks_earlier)?;
+        let reason = format!(
+            "the earlier backups of {} are not in their folder on that node, so the last backup has begun a new \
+             repository; if the folder should be a network share, mount it there",
+            self.what
+        );
+        let command = format!("shoal volume backups {argument}");
+        Some(self.about.warning(Kind::RepositoryDamaged, &reason, &command))
     }
 
     fn unchecked(

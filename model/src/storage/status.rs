@@ -240,6 +240,9 @@ pub struct MadeBackup {
     /// Why it is not of one instant with the backups of the other volumes of its group, although their settings allow that.
     #[serde(default, with = "Added::<9, 29>")]
     pub split: Option<String>,
+    /// The repository of the earlier backups was not found, so this is the first backup in a new one.
+    #[serde(default, with = "Added::<9, 931>")]
+    pub lacks_earlier: bool,
 }
 
 impl From<&BackupRecord> for KnownBackup {

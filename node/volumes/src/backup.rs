@@ -77,7 +77,7 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
         (upload(&restic, capture, &tags, at).await, commands.end().await)
     };
     let removal = receipt.hand_in(made.as_ref().ok().cloned()).await;
-    let mut made = MadeBackup { split, ..made? };
+    let mut made = MadeBackup { split, lacks_earlier: begun.is_some(), ..made? };
     for warning in begun.into_iter().chain(after.err().map(|err| chain(&err))).chain(removal) {
         made.warn(&warning);
     }

@@ -132,6 +132,11 @@ fn record(
     id: OperationId,
     mut made: MadeBackup,
 ) {
+    if made.lacks_earlier {
+        // The backup that was proved is out of reach.
+        volume.status.rehearsals.last_success = None;
+        volume.status.rehearsals.since = None;
+    }
     let backups = &mut volume.status.backups;
     backups.shrinkage = backups.shrinkage_after(made.size_bytes, policy.size_bytes_min);
     if let Some(shrinkage) = &backups.shrinkage {
