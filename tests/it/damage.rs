@@ -50,6 +50,14 @@ fn root_every_file_has_a_rule_and_damage_to_all_at_once_costs_no_task() {
 }
 
 #[test]
+fn root_a_database_that_has_lost_its_records_keeps_its_data_and_gets_no_second_writer() {
+    with_cluster(1, 1, async |test| {
+        test.allow_slow_restarts().await;
+        play(test, "lost_records", &[]).await;
+    });
+}
+
+#[test]
 fn root_each_file_is_flipped_cut_and_removed_by_itself() {
     with_cluster(1, 1, async |test| {
         test.allow_slow_restarts().await;

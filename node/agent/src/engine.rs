@@ -564,7 +564,10 @@ fn error(err: EngineError) -> RuntimeError {
     if let EngineError::Start { exit_code, .. } = err {
         return RuntimeError::Start { exit_code, reason };
     }
-    if let EngineError::VolumeWithheld { .. } | EngineError::PluginAbsent { .. } = err {
+    if let EngineError::VolumeWithheld { .. }
+    | EngineError::StrayWriter { .. }
+    | EngineError::PluginAbsent { .. } = err
+    {
         return RuntimeError::Withheld { reason };
     }
     match err.kind() {

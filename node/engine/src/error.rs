@@ -157,6 +157,12 @@ pub enum EngineError {
     /// The cluster keeps containers from a volume, for now.
     #[error("volume `{name}` is not available: {reason}")]
     VolumeWithheld { name: String, reason: &'static str },
+    /// A container whose record is lost still runs on a volume.
+    #[error(
+        "volume `{name}` is still written by a container whose record is lost; end that with `kill {pid}` on its \
+         machine, or reboot the machine"
+    )]
+    StrayWriter { name: String, pid: u32 },
     /// A volume plugin is not there or does not answer. It may be about to start.
     #[error("{message}")]
     PluginAbsent { kind: ErrorKind, message: String },
@@ -181,9 +187,10 @@ impl EngineError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuch { .. } | Self::NoNetwork { .. } => ErrorKind::NotFound,
-            Self::NameTaken { .. } | Self::Conflict { .. } | Self::VolumeWithheld { .. } => {
-                ErrorKind::Conflict
-            }
+            Self::NameTaken { .. }
+            | Self::Conflict { .. }
+            | Self::VolumeWithheld { .. }
+            | Self::StrayWriter { .. } => ErrorKind::Conflict,
             Self::AmbiguousPrefix { .. } | Self::BadName { .. } | Self::Invalid { .. } => {
                 ErrorKind::InvalidArgument
             }

@@ -55,8 +55,8 @@ pub use bundle::{Bundle, BundleError, Exit, LogConfig, Rootfs, ShimSpec, StdioSp
 pub use cgroup::{Counters, read_counters};
 pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,
-    ExecSpec, ExecStdio, Existing, Frozen, IdleShim, ShimError, ShimHandle, SpawnOptions,
-    StartError,
+    ExecSpec, ExecStdio, Existing, Frozen, IdleShim, RunningBundle, ShimError, ShimHandle,
+    SpawnOptions, StartError,
 };
 pub use container::open_subpath;
 pub use failure::{Failure, Stage};

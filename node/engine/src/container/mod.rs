@@ -27,5 +27,6 @@ pub(crate) mod start;
 mod state;
 pub(crate) mod status_text;
 pub(crate) mod stdio;
+mod strays;
 mod streams;
 pub(crate) mod supervisor;

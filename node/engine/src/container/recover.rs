@@ -5,7 +5,7 @@ use super::create::VOLUME_NOTES;
 use super::env::Env;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::salvage::known_fields;
-use super::{quarantine, removal, restart};
+use super::{quarantine, removal, restart, strays};
 use crate::config::RestartPolicy;
 use crate::disk::{self, Durability};
 use crate::error::{EngineError, ErrorKind, Result, chain};
@@ -88,7 +88,7 @@ fn unrecovered(data_root: &Path) -> Vec<(String, String)> {
 pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     let book = env.options.data_root.join(BOOK_FILE);
     let mut attempts = disk::read_record::<Attempts>(&book).unwrap_or_default().unwrap_or_default();
-    let mut found = Vec::new();
+    let mut found = Vec::<Found>::new();
     let mut gone = attempts.0.clone();
     for (name, path) in directories(&env.containers_dir)? {
         if name.starts_with('.') {
@@ -136,6 +136,12 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     }
     // Successes are recorded at once, or a later crash of the daemon would count against healthy containers.
     note(&book, &attempts)?;
+    let records = found.iter().map(|one| &one.parts.record);
+    let known = records.filter(|record| record.unreadable.is_none() || !record.mounts.is_empty());
+    let known = known.map(|record| record.id).collect();
+    if let Err(err) = strays::guard_volumes(env, &known).await {
+        tracing::error!(err = chain(&err), "failed to look for containers whose records are lost");
+    }
     // Only now is it known which volumes other containers use.
     env.sources.sweep().await?;
     for (name, path) in directories(&env.containers_dir)? {

@@ -257,7 +257,7 @@ impl EngineHandle {
     /// Tells whether a container's volumes would let it start, provided that it is fenced.
     ///
     /// # Errors
-    /// [`EngineError::VolumeWithheld`], [`EngineError::PluginAbsent`], or an unknown container.
+    /// [`EngineError::VolumeWithheld`], [`EngineError::StrayWriter`], [`EngineError::PluginAbsent`], or an unknown container.
     pub async fn check_volume_gates(&self, container: &str) -> Result<()> {
         let env = &self.engine.env;
         let info = self.entry(container).await?.info();

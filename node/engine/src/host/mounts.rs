@@ -1,4 +1,4 @@
-//! Questions to the daemon's own mount table, and unmounting. None of them waits for a file server.
+//! Questions to mount tables, and unmounting. None of them waits for a file server.
 
 use crate::error::{EngineError, Result};
 use nix::errno::Errno;
@@ -7,19 +7,65 @@ use std::path::{Path, PathBuf};
 
 const TABLE: &str = "/proc/thread-self/mountinfo";
 
-/// Each mount point, and the mount's tags: `shared:1`, `master:2`.
-fn mounts() -> Result<Vec<(PathBuf, String)>> {
-    let table = std::fs::read(TABLE).map_err(EngineError::disk("read", TABLE))?;
-    let table = String::from_utf8_lossy(&table);
-    let mounts = table.lines().filter_map(|line| {
-        let mut fields = line.split(" - ").next()?.splitn(7, ' ');
+/// A line of a mount table.
+#[derive(Debug, Clone, Default)]
+struct Mount {
+    origin: Origin,
+    point: PathBuf,
+    is_writable: bool,
+    /// Such as `shared:1` or `master:2`.
+    tags: String,
+}
+
+/// A directory as its file system knows it. That is the same in every mount namespace.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Origin {
+    device: String,
+    path: PathBuf,
+}
+
+impl Origin {
+    /// Whether this is `other`, or lies below it.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        self.device == other.device && self.path.starts_with(&other.path)
+    }
+}
+
+fn parse(table: &[u8]) -> Vec<Mount> {
+    let path = |field: &str| {
         let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-        let point = escapes
-            .iter()
-            .fold(fields.nth(4)?.to_owned(), |text, (from, to)| text.replace(from, to));
-        Some((PathBuf::from(point), fields.nth(1).unwrap_or_default().to_owned()))
-    });
-    Ok(mounts.collect())
+        escapes.iter().fold(field.to_owned(), |text, (from, to)| text.replace(from, to)).into()
+    };
+    let mount = |line: &str| {
+        let mut fields = line.split(" - ").next()?.splitn(7, ' ').skip(2);
+        Some(Mount {
+            origin: Origin { device: fields.next()?.to_owned(), path: path(fields.next()?) },
+            point: path(fields.next()?),
+            is_writable: fields.next()?.starts_with("rw"),
+            tags: fields.next().unwrap_or_default().to_owned(),
+        })
+    };
+    String::from_utf8_lossy(table).lines().filter_map(mount).collect()
+}
+
+fn mounts() -> Result<Vec<Mount>> {
+    Ok(parse(&std::fs::read(TABLE).map_err(EngineError::disk("read", TABLE))?))
+}
+
+/// What a process with this `mountinfo` has mounted for writing.
+pub(crate) fn writable_origins(table: &[u8]) -> Vec<Origin> {
+    parse(table).into_iter().filter(|mount| mount.is_writable).map(|mount| mount.origin).collect()
+}
+
+/// The origin of each of these real paths.
+pub(crate) fn origins(paths: impl Iterator<Item = PathBuf>) -> Result<Vec<Origin>> {
+    let mounts = mounts()?;
+    let origin = |path: PathBuf| {
+        let Mount { mut origin, point, .. } = mount_of(&mounts, &path);
+        origin.path.extend(path.strip_prefix(point));
+        origin
+    };
+    Ok(paths.map(origin).collect())
 }
 
 /// The mount points in and below a directory.
@@ -27,22 +73,22 @@ pub(crate) fn mounts_in(dir: &Path) -> Result<Vec<PathBuf>> {
     let Ok(dir) = dir.canonicalize() else { return Ok(Vec::new()) };
     Ok(mounts()?
         .into_iter()
-        .map(|(point, _)| point)
+        .map(|mount| mount.point)
         .filter(|point| point.starts_with(&dir))
         .collect())
 }
 
 /// The mount that the real path `path` lies on.
-fn mount_of(path: &Path) -> Result<(PathBuf, String)> {
-    let above = mounts()?.into_iter().filter(|(point, _)| path.starts_with(point));
-    Ok(above.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default())
+fn mount_of(mounts: &[Mount], path: &Path) -> Mount {
+    let above = mounts.iter().filter(|mount| path.starts_with(&mount.point));
+    above.max_by_key(|mount| mount.point.as_os_str().len()).cloned().unwrap_or_default()
 }
 
 pub(crate) fn is_mounted(path: &Path) -> Result<bool> {
     let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
     let Some((parent, name)) = parent.zip(path.file_name()) else { return Ok(false) };
     let path = parent.join(name);
-    Ok(mount_of(&path)?.0 == path)
+    Ok(mount_of(&mounts()?, &path).point == path)
 }
 
 /// Refuses a propagation that the source's mount can't give.
@@ -52,8 +98,8 @@ pub(crate) fn check_propagation(source: &Path, propagation: &str) -> Result<()> 
         "slave" | "rslave" => ("shared or slave", &["shared:", "master:"]),
         _ => return Ok(()),
     };
-    let (point, tags) =
-        mount_of(&source.canonicalize().map_err(EngineError::disk("find", source))?)?;
+    let Mount { point, tags, .. } =
+        mount_of(&mounts()?, &source.canonicalize().map_err(EngineError::disk("find", source))?);
     if enough.iter().any(|tag| tags.contains(tag)) {
         return Ok(());
     }

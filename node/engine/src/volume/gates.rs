@@ -54,11 +54,29 @@ impl Drop for HeldStarts<'_> {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Run {
     is_task: bool,
     is_fenced: bool,
     points: Arc<Vec<MountPoint>>,
+    stray: Option<Stray>,
+}
+
+impl Run {
+    /// The process of a stray that writes this volume.
+    fn stray_on(&self, name: &str) -> Option<u32> {
+        let stray = self.stray.as_ref()?;
+        stray.volumes.iter().any(|volume| volume == name).then_some(stray.pid)
+    }
+}
+
+/// What the kernel knows about a running container whose record is lost.
+#[derive(Debug)]
+pub(crate) struct Stray {
+    /// Its first process.
+    pub(crate) pid: u32,
+    /// Those that it may write.
+    pub(crate) volumes: Vec<String>,
 }
 
 impl Gates {
@@ -84,10 +102,16 @@ impl Gates {
         points: &Arc<Vec<MountPoint>>,
     ) {
         if volumes(points).next().is_some() {
-            let run =
-                Run { is_task: owner.task().is_some(), is_fenced, points: Arc::clone(points) };
+            let is_task = owner.task().is_some();
+            let run = Run { is_task, is_fenced, points: Arc::clone(points), stray: None };
             self.runs.send_modify(|runs| drop(runs.insert(id, run)));
         }
+    }
+
+    /// Notes a stray until [`Self::leave`]. No other writer starts on its volumes meanwhile.
+    pub(crate) fn enter_stray(&self, id: ContainerId, stray: Stray) {
+        let run = Run { stray: Some(stray), ..Run::default() };
+        self.runs.send_modify(|runs| drop(runs.insert(id, run)));
     }
 
     /// Like [`Self::enter`], once none of the volumes is frozen.
@@ -142,8 +166,9 @@ impl Gates {
     pub(crate) fn runs(&self, name: &str) -> Vec<VolumeRun> {
         let runs = self.runs.borrow();
         let on_it = runs.iter().filter_map(|(&container, run)| {
+            let points = volumes(&run.points).filter(|point| point.name == name);
             let writes =
-                volumes(&run.points).filter(|it| it.name == name).map(|it| it.writable).max()?;
+                run.stray_on(name).is_some() || points.map(|point| point.writable).max()?;
             Some(VolumeRun { container, is_task: run.is_task, is_fenced: run.is_fenced, writes })
         });
         on_it.collect()
@@ -179,6 +204,9 @@ impl Gates {
     /// the same time at least one sees the other.
     pub(crate) fn check_writers(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
         for MountPoint { name, .. } in volumes(points).filter(|point| point.writable) {
+            if let Some(pid) = self.runs.borrow().values().find_map(|run| run.stray_on(name)) {
+                return Err(EngineError::StrayWriter { name: name.clone(), pid });
+            }
             let has_rival = || self.runs(name).iter().any(|run| run.writes && run.container != id);
             if Mark::OneWriter.is_on(&self.volumes.join(name))? && has_rival() {
                 let reason = "it may have only one writer, and another container writes it; mount it \

@@ -18,6 +18,7 @@ pub use error::{ShimError, StartError};
 pub use exec::{ExecExit, ExecHandle, ExecSpec, ExecStdio};
 pub use freeze::Frozen;
 pub use liveness::EndWatch;
+pub use processes::RunningBundle;
 
 use crate::proto::{Phase, Request, Response, ShimStatus};
 use crate::{Bundle, Exit, Stats};

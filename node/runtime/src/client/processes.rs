@@ -78,11 +78,28 @@ pub(super) fn destroy(state: &StateRecord) -> io::Result<()> {
 
 /// The start time distinguishes the process from a later one with the same pid.
 fn is_alive(pid: u32, start_ticks: u64) -> io::Result<bool> {
-    let stat = read_proc(pid, "stat")?;
-    let stat = String::from_utf8_lossy(&stat);
-    let fields = stat.rsplit_once(')').unwrap_or_default().1;
-    let field = |index| fields.split_whitespace().nth(index)?.parse::<u64>().ok();
-    Ok(field(19) == Some(start_ticks) && field(6).is_some_and(|flags| flags & PF_EXITING == 0))
+    let stat = Stat::read(pid)?;
+    Ok(stat.is_some_and(|stat| stat.start_ticks == start_ticks && stat.flags & PF_EXITING == 0))
+}
+
+/// Some fields of `/proc/PID/stat`.
+struct Stat {
+    parent: u64,
+    flags: u64,
+    start_ticks: u64,
+}
+
+impl Stat {
+    /// `None`: the process is gone.
+    fn read(pid: u32) -> io::Result<Option<Self>> {
+        Ok(Self::parse(&String::from_utf8_lossy(&read_proc(pid, "stat")?)))
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let (_, fields) = line.rsplit_once(')')?;
+        let field = |index| fields.split_whitespace().nth(index)?.parse().ok();
+        Some(Self { parent: field(1)?, flags: field(6)?, start_ticks: field(19)? })
+    }
 }
 
 /// Reads a file in `/proc/PID`, as empty if the process is gone. Other errors, such as `EMFILE`, don't prove that.
@@ -93,28 +110,89 @@ fn read_proc(pid: u32, file: &str) -> io::Result<Vec<u8>> {
     }
 }
 
+/// A running container that was found in `/proc`, without any of its files.
+#[derive(Debug)]
+pub struct RunningBundle {
+    /// The directory that its shim was started with. It may be gone.
+    pub dir: PathBuf,
+    /// The container's first process.
+    pub pid: u32,
+    start_ticks: u64,
+}
+
+impl RunningBundle {
+    /// Finds the running containers whose bundles `is_wanted` accepts. Blocks.
+    ///
+    /// # Errors
+    /// `/proc` can't be read.
+    pub fn search(is_wanted: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Self>> {
+        let mut found = Vec::new();
+        for (shim, dir) in shims()?.into_iter().filter(|(_, dir)| is_wanted(dir)) {
+            let mut children = Vec::new();
+            for pid in pids()? {
+                let stat = Stat::read(pid)?.filter(|stat| stat.parent == u64::from(shim));
+                children.extend(stat.map(|stat| (stat.start_ticks, pid)));
+            }
+            // Later children are execs.
+            let first = children.into_iter().min();
+            found.extend(first.map(|(start_ticks, pid)| Self { dir, pid, start_ticks }));
+        }
+        Ok(found)
+    }
+
+    /// The container's `mountinfo`, which is empty if it is ending.
+    ///
+    /// # Errors
+    /// `/proc` can't be read.
+    pub fn mount_table(&self) -> io::Result<Vec<u8>> {
+        match read_proc(self.pid, "mountinfo") {
+            Err(_) if !is_alive(self.pid, self.start_ticks)? => Ok(Vec::new()),
+            read => read,
+        }
+    }
+
+    /// Whether its first process is certainly gone. The kernel ends all others of its namespace before that.
+    pub fn has_ended(&self) -> bool {
+        Stat::read(self.pid)
+            .is_ok_and(|stat| stat.is_none_or(|stat| stat.start_ticks != self.start_ticks))
+    }
+}
+
 fn search_shim(bundle: &Bundle) -> io::Result<Option<u32>> {
+    Ok(shims()?.into_iter().find(|(_, dir)| is_same_file(dir, bundle.dir())).map(|(pid, _)| pid))
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
-    let same = |a: &Path, b: &Path| identity(a).is_some_and(|a| Some(a) == identity(b));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+fn pids() -> io::Result<Vec<u32>> {
+    let mut pids = Vec::new();
     for entry in fs::read_dir("/proc")? {
-        let entry = entry?;
-        let Ok(pid) = entry.file_name().to_string_lossy().parse() else {
-            continue;
-        };
+        pids.extend(entry?.file_name().to_string_lossy().parse::<u32>());
+    }
+    Ok(pids)
+}
+
+/// Each shim of this machine, with the directory of its bundle.
+fn shims() -> io::Result<Vec<(u32, PathBuf)>> {
+    let mut shims = Vec::new();
+    for pid in pids()? {
+        let process = PathBuf::from(format!("/proc/{pid}"));
         // Anyone can imitate the command line, but not as our user and outside of a container.
-        let ours = entry.metadata().is_ok_and(|meta| meta.uid() == nix::unistd::geteuid().as_raw());
-        if !ours || !same(&entry.path().join("root"), Path::new("/")) {
+        let ours =
+            process.metadata().is_ok_and(|meta| meta.uid() == nix::unistd::geteuid().as_raw());
+        if !ours || !is_same_file(&process.join("root"), Path::new("/")) {
             continue;
         }
         let line = read_proc(pid, "cmdline")?;
         let words: Vec<_> = line.split(|byte| *byte == 0).collect();
-        if let [_, b"shim", b"--bundle", dir, ..] = words[..]
-            && same(Path::new(OsStr::from_bytes(dir)), bundle.dir())
-        {
-            return Ok(Some(pid));
+        if let [_, b"shim", b"--bundle", dir, ..] = words[..] {
+            shims.push((pid, OsStr::from_bytes(dir).into()));
         }
     }
-    Ok(None)
+    Ok(shims)
 }
 
 fn configured_cgroups(bundle: &Bundle) -> Option<Vec<PathBuf>> {

@@ -1,0 +1,63 @@
+//! Containers that still run although their records are lost.
+//!
+//! Nothing says any more which task such a container belongs to, so the agent makes another. If that started on the same
+//! volume, two database servers would write the same files. So the kernel is asked which volumes the stray has mounted, and
+//! those are kept from other writers and from removal until it ends. It is never killed, because it may be a healthy database.
+
+use super::env::Env;
+use crate::error::{EngineError, Result};
+use crate::host::mounts::{origins, writable_origins};
+use crate::volume::gates::Stray;
+use crate::volume::{ListVolumes, UnuseVolumes, UseVolumes};
+use shoal_model::ContainerId;
+use shoal_runtime::RunningBundle;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How often the engine looks whether a stray has ended.
+const LOOK_PERIOD: Duration = Duration::from_millis(500);
+
+/// Guards the volumes of every running container of this engine that is not among the `known`.
+pub(super) async fn guard_volumes(env: &Arc<Env>, known: &BTreeSet<ContainerId>) -> Result<()> {
+    let id_of = |bundle: &Path| {
+        let name = bundle.parent()?.strip_prefix(&env.containers_dir).ok()?;
+        name.to_str()?.parse::<ContainerId>().ok().filter(|id| !known.contains(id))
+    };
+    let found = RunningBundle::search(&|bundle| id_of(bundle).is_some());
+    for running in found.map_err(EngineError::disk("read", "/proc"))? {
+        let Some(container) = id_of(&running.dir) else { continue };
+        let volumes = written_volumes(env, &running).await?;
+        let pid = running.pid;
+        tracing::error!(container_id = %container, pid, ?volumes, "a container runs, but its record is lost");
+        env.volumes.send(UseVolumes { container, names: volumes.clone() }).await??;
+        env.gates.enter_stray(container, Stray { pid, volumes });
+        shoal_spawn::spawn(release_at_end(Arc::downgrade(env), container, running));
+    }
+    Ok(())
+}
+
+async fn written_volumes(env: &Env, running: &RunningBundle) -> Result<Vec<String>> {
+    let table = running.mount_table().map_err(EngineError::disk("read", "/proc"))?;
+    let written = writable_origins(&table);
+    let volumes = env.volumes.send(ListVolumes).await?;
+    let origins = origins(volumes.iter().map(|volume| env.volume_dir.real_data(&volume.name)))?;
+    // A container may mount only a folder of a volume.
+    let used = volumes
+        .into_iter()
+        .zip(origins)
+        .filter(|(_, origin)| written.iter().any(|mounted| mounted.is_within(origin)));
+    Ok(used.map(|(volume, _)| volume.name).collect())
+}
+
+async fn release_at_end(env: Weak<Env>, container: ContainerId, running: RunningBundle) {
+    while !running.has_ended() && env.strong_count() > 0 {
+        shoal_spawn::beat::pause(LOOK_PERIOD).await;
+    }
+    if let Some(env) = env.upgrade() {
+        env.gates.leave(container);
+        // It fails only if the engine is stopping.
+        env.volumes.send(UnuseVolumes(container)).await.ok();
+    }
+}
