@@ -20,11 +20,17 @@ use_everything() {
     printf 'RESTIC_PASSWORD=word\n' | shoal secret create backup -
     docker network create -d overlay --attachable shop
     shoal svc create -d --name web --mode global --stop-signal KILL --network shop --secret word -p 8080:80 \
-        --route shop.test:80 --access-log busybox httpd -f -h /run/secrets
-    create db --constraint node.role==worker --network shop --mount src=data,dst=/data \
+        --route shop.test:80 busybox httpd -f -h /run/secrets
+    docker node update --label-add disk=yes worker1
+    create db --constraint node.labels.disk==yes --network shop --mount src=data,dst=/data \
         busybox sh -c 'echo row >>/data/rows; exec sleep 99999'
     create probe --mode global --network shop --restart-delay 0s --update-parallelism 0 --update-monitor 1ms \
         busybox sh -c 'echo started; exec sleep 99999'
+    shoal swarm update --access-log --task-history-limit 1
+    for node in $nodes; do
+        setpriv --pdeathsig KILL nsenter --net="$NETNS/$node" socat -u UDP-RECV:514,bind=127.0.0.1 /dev/null 8>&- 9<&- &
+        disown
+    done
     shoal audit send udp://127.0.0.1:514
     mkdir context
     printf 'FROM busybox\nRUN --mount=type=cache,target=/cache echo built >/built\n' >context/Dockerfile
@@ -42,6 +48,7 @@ use_everything() {
     done
     use manager1
     soon is true volume data '{{.Materialized}}'
+    docker node update --label-add disk=yes manager1
     shoal volume update data --copies 1 --copy-every 1s --size 128m
     soon copy_time
     soon is '1/1 2/2 2/2' docker service ls --format '{{.Replicas}}'
@@ -51,6 +58,9 @@ use_everything() {
     # A daemon that stops in order records its execs.
     for node in $nodes; do host restart "$node"; done
     soon probe
+    # The log of a removed task is kept.
+    shoal svc create -q --name gone --mode global --stop-signal KILL busybox sh -c 'echo started; exec sleep 99999'
+    docker service rm gone
     rows=$(on worker1 within db cat /data/rows)
     soon is hush page worker1 8080/word
     for node in $nodes; do on "$node" facts >"$node.before"; done
@@ -76,7 +86,7 @@ probe() {
     round=$((round + 1))
     update --env-add "ROUND=$round" probe && soon runs_round manager1 && soon runs_round worker1
 }
-runs_round() { is "$round" on "$1" within probe printenv ROUND; }
+runs_round() { on "$1" within probe env | grep -qx "ROUND=$round"; }
 
 is_unharmed() {
     local node
@@ -96,8 +106,8 @@ is_unharmed() {
     done
     use manager1
     # This crosses the mesh.
-    soon within web ping -c 1 -W 1 tasks.db
-    shoal audit ls
+    soon within web busybox ping -c 1 -W 1 tasks.db
+    shoal audit
     soon has_new_copy "$(copy_time)"
 }
 

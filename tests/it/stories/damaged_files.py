@@ -49,7 +49,7 @@ RULES = {
     "layer": (STATE, rf"images/snapshots/{ID}/layer\.json"),
     "blob": (BLOB, f"images/blobs/sha256/{ID}"),
     "locks": (PLAIN, "images/lock"),
-    "layer-content": (OTHER, f"images/snapshots/{ID}/fs/|images/base[^/]*/"),
+    "layer-content": (OTHER, f"images/snapshots/{ID}/fs/|base-layer/"),
     "build-cache": (STATE, r"build/cache-1\.json"),
     "build-mounts": (OTHER, "build/mounts/"),
     "recovery": (STATE, r"recovery\.json"),
@@ -59,9 +59,9 @@ RULES = {
     "bundle": (STATE, rf"containers/{ID}/bundle/(config|shoal)\.json"),
     "shim-state": (STATE, rf"containers/{ID}/bundle/(state|exit)\.json"),
     "execs": (STATE, rf"containers/{ID}/execs/(table\.json|{ID}\.exit)"),
-    "container-etc": (PLAIN, rf"containers/{ID}/(hosts|hostname|resolv\.conf|mount-id)"),
+    "container-etc": (PLAIN, rf"containers/{ID}/(resolv\.conf\.hash|mount-id)"),
     "container-log": (PLAIN, rf"containers/{ID}/{ID}-json\.log|log-queues/{ID}/json\.log"),
-    "container-content": (OTHER, f"containers/{ID}/(upper|work)/"),
+    "container-content": (OTHER, rf"containers/{ID}/(upper/|work/|hosts|hostname|resolv\.conf)"),
     "volume": (STATE, r"volumes/[^/]+/volume\.json"),
     "volume-spare": (SPARE, r"volumes/[^/]+/volume\.json\.spare"),
     "volume-marks": (MARK, r"volumes/[^/]+/mark\.[a-z-]+"),
@@ -85,6 +85,7 @@ RULES = {
     "audit-cursor": (STATE, f"audit/sent-{ID}"),
     "access-log": (PLAIN, r"access\.log"),
 }
+ONLY_IN_MOVES = {"received"}
 # These come and go while a file is replaced, or are what the daemon has set aside.
 PASSING = re.compile(r".*\.(tmp|next|damaged[-0-9]*)|images/tmp/.*")
 
@@ -120,7 +121,7 @@ def check(roots):
     protected = [path for path, kind in found if kind and RULES[kind][0] in (STATE, SPARE, IDENTITY)]
     faults += [f"no valid checksum on {path}" for path in protected if not has_checksum(path)]
     # A rule that matches nothing would hide that the story no longer uses what makes the file.
-    faults += [f"no file of the kind {kind}" for kind in RULES.keys() - {kind for _, kind in found}]
+    faults += [f"no file of the kind {kind}" for kind in RULES.keys() - ONLY_IN_MOVES - {kind for _, kind in found}]
     if faults:
         sys.exit("\n".join(faults))
 

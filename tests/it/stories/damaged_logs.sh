@@ -111,7 +111,7 @@ in_turn() {
     end
     for node in $nodes; do soon has "manager_log_damaged:$node" flagged; done
     has 'disk may be failing' eval 'shoal status || true'
-    has manager_log_damaged shoal events --since 1h --until "$(this_moment)"
+    has 'had a damaged copy' shoal events --since 1h --until "$(this_moment)"
 }
 
 no_quorum() {
