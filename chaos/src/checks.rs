@@ -43,6 +43,8 @@ pub struct Watch {
     runs: BTreeMap<(ServiceId, Timestamp), u64>,
     /// The tasks that an operation on their volume has stopped.
     stopped_for_data: BTreeSet<TaskId>,
+    /// Tasks that were ended without a known reason, each after the newest version at that time and its node.
+    unexplained_ends: Vec<(u64, u64, TaskId)>,
     /// The version of the networks that each node has applied.
     applied: BTreeMap<u64, u64>,
     leases: BTreeMap<u64, Leases>,
@@ -87,22 +89,37 @@ impl Watch {
                 if ending == Ending::Stop {
                     self.drained_before_it_stops(world, number, task, now);
                 }
-                self.ended_for_a_reason(world, number, task);
+                if self.needless_end(world, number, task).is_some() {
+                    self.unexplained_ends.push((self.newest_version(), number, task));
+                }
+            }
+        }
+        self.judge_unexplained_ends(world);
+    }
+
+    fn newest_version(&self) -> u64 {
+        self.states.last_key_value().map_or(0, |(version, _)| *version)
+    }
+
+    /// A leader that is shutting down can't be looked at, but still sends its last decisions. So an end without a reason is
+    /// judged once more, by the next state that any manager shows.
+    fn judge_unexplained_ends(&mut self, world: &World) {
+        let newest = self.newest_version();
+        let due = Vec::from_iter(self.unexplained_ends.extract_if(.., |(seen, ..)| *seen < newest));
+        for (_, node, task) in due {
+            if let Some(breach) = self.needless_end(world, node, task) {
+                world.trace().violation(breach);
             }
         }
     }
 
     /// Healthy work is never ended: an agent stops a running task only if it is fenced, was replaced on another node, is
     /// in the way of an operation on its volume, or was ended by a user. Tasks that a fault hits end without the agent, and don't come here.
-    fn ended_for_a_reason(&self, world: &World, node: u64, id: TaskId) {
+    fn needless_end(&self, world: &World, node: u64, id: TaskId) -> Option<String> {
         // The newest state that any manager ever had: the one that made the decision may be dead by now.
-        let Some((_, state)) = self.states.last_key_value() else {
-            return;
-        };
+        let (_, state) = self.states.last_key_value()?;
         // A record is deleted only after its node has reported the end or has left.
-        let Some(task) = state.task(id) else {
-            return;
-        };
+        let task = state.task(id)?;
         let service = state.service(task.service_id);
         let home = task.node_id.and_then(|id| state.node(id));
         let by_a_user = task.desired == TaskState::Remove
@@ -122,10 +139,8 @@ impl Watch {
         let has_reason = replaced
             || self.stopped_for_data.contains(&id)
             || task.on_partition == OnPartition::Stop;
-        if !(by_a_user || is_unwanted && has_reason) {
-            let name = task.name();
-            world.trace().violation(format!("healthy `{name}` ({id}) on node{node} is ended"));
-        }
+        let is_needless = !(by_a_user || is_unwanted && has_reason);
+        is_needless.then(|| format!("healthy `{}` ({id}) on node{node} is ended", task.name()))
     }
 
     /// No task receives a stop request while a node with a lease still sends it new connections, unless every lease of
