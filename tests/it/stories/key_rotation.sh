@@ -71,11 +71,16 @@ refused 'certificate' get local.pem shop.test
 # The account's old key opens nothing: a cluster that has only that one must make another account.
 shoal leave --force
 shoal swarm restore --key-file key before
-soon shoal cert renew shop.example.com
-soon has 'the authority says' cert shop.example.com '{{.Problem}}'
+soon cert shop.example.com '{{.Issued.Serial}}'
 serial=$(cert shop.example.com '{{.Issued.Serial}}')
-shoal cert renew shop.example.com
-soon is false cert shop.example.com "{{eq .Issued.Serial \"$serial\"}}"
+soon shoal cert renew shop.example.com
+# The cluster may have ordered by itself, because the certificate is revoked. That order has then met the refusal.
+is_renewed() {
+  if has 'the authority says' cert shop.example.com '{{.Problem}}'; then shoal cert renew shop.example.com; fi
+  is false cert shop.example.com "{{eq .Issued.Serial \"$serial\"}}"
+}
+soon is_renewed
+grep -q 'the authority says: JWS verification error' "$HOSTS/manager1/daemon.log"
 is 2 accounts
 
 # Nothing is called done while the authority is away.
