@@ -14,6 +14,7 @@ use shoal_agent::runtime::{
 };
 use shoal_agent::{RuntimeError, TaskRuntime};
 use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::secret::TaskFile;
 use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
 use std::collections::BTreeMap;
@@ -431,6 +432,16 @@ impl TaskRuntime for FakeEngine {
             false
         });
         Ok(())
+    }
+
+    /// Nothing keeps the files, so a task has them only while its agent does.
+    async fn put_files(
+        &self,
+        _: &Task,
+        files: &[TaskFile],
+        _: Option<ContainerId>,
+    ) -> Result<bool, RuntimeError> {
+        Ok(!files.is_empty())
     }
 
     async fn found(&self) -> Result<Vec<Found>, RuntimeError> {

@@ -16,7 +16,7 @@ const JUMPS_IN_DAYS: [i64; 3] = [1, -2, 1];
 pub(super) async fn live(world: World) -> turmoil::Result {
     shoal_spawn::spawn(complete_jobs(world.clone()));
     let mut team = Team::new(world.clone());
-    team.work(0).await;
+    timeout(PATIENCE, team.work(0)).await.map_err(|_| "the first release hangs")?;
     let leader = world.leader().ok_or("there is no leader")?;
     let mut releases = 1;
     for nodes in [NODES..=NODES, leader..=leader, 1..=NODES] {
