@@ -160,7 +160,7 @@ pub enum EngineError {
     /// A container whose record is lost still runs on a volume.
     #[error(
         "volume `{name}` is still written by a container whose record is lost; end that with `kill {pid}` on its \
-         machine, or reboot the machine"
+         machine (PostgreSQL needs `kill -INT {pid}`), or reboot the machine"
     )]
     StrayWriter { name: String, pid: u32 },
     /// A volume plugin is not there or does not answer. It may be about to start.

@@ -32,6 +32,8 @@ waits_for_the_stray() {
     for name in $databases; do
         soon advised_pid "$name"
         is '' cat "out/$name"
+        has 'record is lost' shoal svc explain "$name"
+        soon refused "service \`$name\`" shoal status
         refused 'record is lost' on worker1 docker run --rm -v "$name:/data" busybox true
         has row on worker1 docker run --rm -v "$name:/data:ro" busybox cat /data/rows
         inside worker1 kill "$(advised_pid "$name")"

@@ -186,6 +186,9 @@ impl Driver {
         if let Some(found) = newest {
             driver.resume(found);
         }
+        // The stored status may be that of a container which is lost.
+        let runs = |held: &Held| matches!(held.state, HeldState::Running { .. });
+        driver.status.ready &= driver.held.as_ref().is_some_and(runs);
         (driver, stale)
     }
 
