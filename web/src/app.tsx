@@ -149,7 +149,7 @@ function Staleness() {
     inCluster() &&
     (status.value?.Stale || error) && (
       <Note tone="warn">
-        <b>This page may be out of date.</b> Containers keep running meanwhile.{" "}
+        <b>This page may be out of date.</b> Machines that are up keep their containers running.{" "}
         <Prose text={error?.message ?? "The managers have no leader."} />
       </Note>
     )

@@ -53,7 +53,8 @@ function portWarnings({ Changes, Tasks }: V1["ServicePlan"]) {
   const must = Tasks.length ? "must" : "stay as they are, so they must already";
   return [...new Set(Changes.map(newPort))].map(
     (port) =>
-      port && `The tasks ${must} listen on port ${port}. If they don't, visitors get no answer.`,
+      port &&
+      `The tasks ${must} listen on port ${port}. If they don't, the update fails or visitors get no answer.`,
   );
 }
 

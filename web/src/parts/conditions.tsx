@@ -50,7 +50,8 @@ function details(condition: Condition): [text: string, address: string, isWayOut
     case "engine":
       return ["Open the disk", href("nodes", "self")];
     case "service":
-      return ["crash_loop", "job_failed", "route_failing", "update_rolled_back"].includes(Kind)
+      return ["crash_loop", "job_failed", "route_failing", "update_rolled_back"].includes(Kind) &&
+        condition.Severity !== "notice"
         ? ["Read the log", href("services", Name, "logs")]
         : ["Open the service", href("services", Name)];
     case "container":
