@@ -432,3 +432,16 @@ pub(crate) fn inside<T: Send + 'static>(
     });
     thread.join().unwrap()
 }
+
+/// As a package manager does: the file is replaced under the running daemon, which is then restarted.
+pub(crate) async fn replace_binary(test: &mut TestCluster, name: &str, binary: &Path) {
+    let host = test.cluster_mut().host_mut(name).unwrap();
+    let staged = host.dir.join("shoal.new");
+    // In another process: a child forked here meanwhile would hold the file open for writing.
+    let copied = tokio::process::Command::new("cp").arg(binary).arg(&staged).status().await;
+    assert!(copied.unwrap().success());
+    host.exe = host.dir.join("shoal");
+    std::fs::rename(staged, &host.exe).unwrap();
+    host.stop_daemon().await.unwrap();
+    test.cluster_mut().restart_daemon(name).await.unwrap();
+}

@@ -1,7 +1,9 @@
 //! Typical Swarm workflows, with Docker's client on three managers and two workers. The scripts are in `stories/`.
 
 use crate::full_disk::{fill, fill_rest, inside, on_small_disk};
-use crate::harness::{TestCluster, docker_program, shoal_program, with_cluster, with_hosts};
+use crate::harness::{
+    TestCluster, docker_program, replace_binary, shoal_program, with_cluster, with_hosts,
+};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use nix::sys::personality::{self, Persona};
 use nix::sys::signal::Signal;
@@ -319,6 +321,7 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
+        "upgrade" => replace_binary(test, host, &shoal_program()).await,
         // The daemon inherits the personality of this thread, and is a node of 32 bits until its next start.
         "narrow" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();

@@ -2,7 +2,9 @@
 
 use crate::flow::{PORT, netd_pid};
 use crate::flows::{Flows, Stage};
-use crate::harness::{TestCluster, docker_program, eventually, shoal_program, with_program};
+use crate::harness::{
+    TestCluster, docker_program, eventually, replace_binary, shoal_program, with_program,
+};
 use crate::netcheck;
 use crate::stories::play;
 use serde_json::{Value, json};
@@ -42,6 +44,18 @@ fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
         wait_for_level(run.test, FEATURE_LEVEL).await;
         play(run.test, "team/upgraded after", &[]).await;
         run.finish().await;
+    });
+}
+
+#[test]
+#[ignore = "needs another version: `cargo xtask upgrade`"]
+fn root_an_older_cluster_keeps_its_routes_copies_backups_and_alerts() {
+    let old = program("SHOAL_OLD");
+    let variables = [("OLD", old.display().to_string()), ("LEVEL", FEATURE_LEVEL.to_string())];
+    with_program(old, 3, 2, &[], async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(5).await;
+        play(test, "upgraded_shop", &variables).await;
     });
 }
 
@@ -301,18 +315,6 @@ impl Streams {
         let exit = async || self.exec.0.try_wait().unwrap().ok_or("it runs".to_owned());
         assert_eq!(eventually("the exec ends", exit).await.code(), Some(7));
     }
-}
-
-/// As a package manager does: the file is replaced under the running daemon, which is then restarted.
-async fn replace_binary(test: &mut TestCluster, name: &str, binary: &Path) {
-    let host = test.cluster_mut().host_mut(name).unwrap();
-    let staged = host.dir.join("shoal.new");
-    // In another process: a child forked here meanwhile would hold the file open for writing.
-    assert!(Command::new("cp").arg(binary).arg(&staged).status().await.unwrap().success());
-    host.exe = host.dir.join("shoal");
-    std::fs::rename(staged, &host.exe).unwrap();
-    host.stop_daemon().await.unwrap();
-    test.cluster_mut().restart_daemon(name).await.unwrap();
 }
 
 async fn all_processes(test: &TestCluster) -> BTreeSet<String> {

@@ -3,6 +3,7 @@
 NAME.key     the signing key; a request with another signature gets status 401 and is not noted
 NAME.status  the status to answer with
 NAME.hold    while it exists, requests are noted but not answered
+NAME.is-old  while it exists, alerts may lack the fields that 0.1.0 did not have
 NAME.log     a line per request: method, id, status, authorization and body
 NAME.alerts  a line per alert of a webhook that was not refused: change, kind, name, severity and the message's id
 NAME.texts   for each of those, a line with its change, reason, meaning and command, with tabs between them
@@ -32,6 +33,8 @@ class Receiver(BaseHTTPRequestHandler):
             assert "timestamp" in message and {"cluster", "title"} <= message["data"].keys(), message
             with file("alerts").open("a") as log, file("texts").open("a") as texts:
                 for it in message["data"]["alerts"]:
+                    if file("is-old").exists():
+                        it = {"quote": None, "meaning": ""} | it
                     assert ALERT_FIELDS <= it.keys() and SUBJECT_FIELDS <= it["subject"].keys(), it
                     log.write(f"{it['change']} {it['kind']} {it['subject']['name']} {it['severity']} {id}\n")
                     texts.write("\t".join(it[field] for field in ("change", "reason", "meaning", "command")) + "\n")
