@@ -44,7 +44,11 @@ pub(crate) fn fill(dir: &Path, leave: u64) -> PathBuf {
     let free = stat.blocks_available() * stat.fragment_size();
     let chunk = vec![0xaa; 1 << 16];
     for _ in 0..free.saturating_sub(leave) / chunk.len() as u64 {
-        file.write_all(&chunk).unwrap();
+        match file.write_all(&chunk) {
+            // The daemon has taken some of the space meanwhile.
+            Err(err) if leave == 0 && err.kind() == std::io::ErrorKind::StorageFull => break,
+            written => written.unwrap(),
+        }
     }
     if leave == 0 {
         while file.write_all(&chunk).is_ok() {}
