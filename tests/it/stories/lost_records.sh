@@ -29,11 +29,11 @@ advised_pid() { docker service ps --no-trunc --format '{{.Error}}' "$1" | grep -
 # The next run waits until the user has done what the task's error says.
 waits_for_the_stray() {
     local name
+    soon has '0 of 2 replicas' eval 'shoal status || true'
     for name in $databases; do
         soon advised_pid "$name"
         is '' cat "out/$name"
         has 'record is lost' shoal svc explain "$name"
-        soon refused "service \`$name\`" shoal status
         refused 'record is lost' on worker1 docker run --rm -v "$name:/data" busybox true
         has row on worker1 docker run --rm -v "$name:/data:ro" busybox cat /data/rows
         inside worker1 kill "$(advised_pid "$name")"
