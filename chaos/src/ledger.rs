@@ -121,15 +121,14 @@ impl History {
             }
         }
         self.epoch = epoch;
-        let kept = self.contents.iter().rposition(|content| *content == found).map(|last| last + 1);
-        match kept.filter(|kept| may_lose_writes || *kept == self.contents.len()) {
-            Some(kept) => self.contents.truncate(kept),
-            None => {
-                let last = self.contents.last();
-                return Err(format!(
-                    "it has {found:?} after {reached:?}, but {last:?} was acknowledged"
-                ));
-            }
+        // What an earlier failover has left behind stays in the list, because another standby may still have it.
+        let last = self.contents.last();
+        let is_possible =
+            last == Some(&found) || (may_lose_writes && self.contents.contains(&found));
+        if !is_possible {
+            return Err(format!(
+                "it has {found:?} after {reached:?}, but {last:?} was acknowledged"
+            ));
         }
         Ok(reached)
     }
