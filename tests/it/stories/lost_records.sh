@@ -18,6 +18,8 @@ for name in $databases; do
 done
 shoal volume update btrfs --snapshots --size 128m
 soon is 'alone alone' cat out/btrfs
+# The data from before the conversion goes once the task has run.
+soon is 'btrfs plain' sorted on worker1 docker volume ls -q
 
 lose() {
     host stop worker1
