@@ -1,5 +1,6 @@
 //! What the people of the shop do in the course of the year.
 
+use super::day::STRETCH_MIN;
 use super::evening::{DAY, NODES, OWNER, TOKEN_DAYS, token_name};
 use super::shop::{Release, SHOP, unique};
 use crate::api::Api;
@@ -172,6 +173,8 @@ impl Team {
 
     /// Restarts a daemon, as an upgrade does. It must do with the certificate and the keys that it finds on its disk.
     async fn restart(&self, number: u64) {
+        // The leader must have noticed the new date. Otherwise the restart would hide a whole day from its schedules.
+        tokio::time::sleep(STRETCH_MIN).await;
         let world = &self.api.world;
         world.machine(number).restart.notify_waiters();
         self.api.pause().await;
