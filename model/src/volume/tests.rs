@@ -1,14 +1,15 @@
 //! When a volume is open to tasks, which slot it belongs to, and who must be fenced for it.
 
 use super::found::Doubt;
-use super::status::{FormerData, StandbyCopy};
+use super::status::{BackupRecord, FormerData, MadeBackup, StandbyCopy};
 use super::{
     Claim, CopyPolicy, Fate, Operation, SlotKey, SlotName, Source, Step, Volume, VolumePlugin,
     claimed, sharing,
 };
 use crate::spec::{MountKind, OnPartition};
 use crate::{
-    NodeId, OperationId, ServiceId, ServiceMode, ServiceSpec, Timestamp, VolumeId, testing,
+    NodeId, OperationId, RecordedStack, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp,
+    VolumeId, testing,
 };
 use std::time::Duration;
 
@@ -156,6 +157,41 @@ fn only_the_strongest_claim_counts_and_a_mere_name_keeps_no_service_from_growing
     assert_eq!(claim(&all), Some((Claim::SameSlot, 1)));
     assert_eq!(claim(&[unused(), unused()]), Some((Claim::SameName, 2)));
     assert_eq!(claim(&[unused(), bound_to(DB)]), None);
+}
+
+#[test]
+fn the_users_of_a_volume_are_its_bound_slots_and_the_services_that_bind_none() {
+    let db = testing::service(DB, mounting("data", "local", &[], None));
+    assert_eq!(bound_to(DB).users([&db]), ["db.2"]);
+    assert!(bound_to(OTHER).users([&db]).is_empty());
+    assert!(used_by("db", 1).users([&db]).is_empty());
+    assert_eq!(Volume { shared: true, ..used_by("db", 1) }.users([&db]), ["db"]);
+    assert!(Volume { shared: true, ..used_by("web", 1) }.users([&db]).is_empty());
+
+    let mut global = db.clone();
+    global.spec.mode = ServiceMode::Global;
+    let on_node =
+        volume(|volume| volume.bound_slots = [SlotKey { service_id: DB, slot: 0 }].into());
+    assert_eq!(on_node.users([&global]), ["db"]);
+
+    let unmounted = testing::service(DB, mounting("logs", "local", &[], None));
+    let removed = Service { pending_delete: true, ..db };
+    assert!(bound_to(DB).users([&unmounted, &removed]).is_empty());
+}
+
+#[test]
+fn a_volume_belongs_to_its_recorded_stack() {
+    let of_shop = volume(|volume| volume.stack = RecordedStack::In("shop".into()));
+    assert_eq!(of_shop.stack(), Some("shop"));
+}
+
+#[test]
+fn a_backup_from_before_histories_were_kept_makes_the_history_partial() {
+    let made = MadeBackup { snapshot: "0123456789abcdef".to_owned(), ..MadeBackup::default() };
+    let last = BackupRecord { id: OperationId::from_bits(1), at: Timestamp(0), made };
+    let history = volume(|volume| volume.status.backups.last_success = Some(last)).backup_history();
+    assert!(history.is_partial);
+    assert_eq!(history.known.len(), 1);
 }
 
 fn node(id: u128) -> NodeId {
