@@ -11,6 +11,7 @@ mod from_source;
 mod fuzz;
 mod installers;
 mod machine;
+mod mutants;
 mod package;
 mod providers;
 mod proxy;
@@ -72,6 +73,9 @@ usage: cargo xtask COMMAND
                    run each fuzz target of tests/fuzz for MINUTES (installs g++ and bubblewrap if they are missing)
   fuzz repeat TARGET FILE
                    run a fuzz target on one input
+  mutants MINUTES [FLAG…]
+                   plant faults in the rules for holders, fencing and permissions for MINUTES, and fail if the tests miss
+                   one (installs cargo-mutants, which gets the flags)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, floating, busy, run, dockerfile, images, overlay [traffic|rolling|requests|tables],
                    idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
@@ -228,6 +232,7 @@ fn main() -> ExitCode {
         ["deny"] => deny::deny(),
         ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),
         ["fuzz", minutes, targets @ ..] => fuzz::fuzz(minutes, targets),
+        ["mutants", minutes, flags @ ..] => mutants::mutants(minutes, flags),
         ["bench", "build", commits @ ..] => build_times::measure(commits),
         ["bench", "dashboard"] => web::bench(),
         ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
