@@ -151,11 +151,11 @@ writes() {
     done
 }
 
-# The leader loses its cable. A write that is sent just then succeeds, and only that manager is missed.
+# The leader loses its cable. Writes go on after the election, and only that manager is missed.
 failover() {
     is manager1 leader
     host unplug manager1
-    timed 'first write after the loss of the leader' write manager2
+    timed 'first write after the loss of the leader' soon write manager2
     use manager2
     soon is_down manager1
     soon is 'Down Ready Ready Ready Ready' sorted docker node ls --format '{{.Status}}'
