@@ -47,7 +47,7 @@ impl Lane {
 
     pub(crate) fn last_serial(&self) -> Option<Timestamp> {
         let (_, newest) = segments(&self.directory).ok()?.pop()?;
-        last_serial_in(&read(&newest).ok()?)
+        read(&newest, |serial, _| Some(serial)).ok()?.pop()
     }
 
     /// `line` ends with its line feed.
@@ -100,7 +100,7 @@ pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// The serial of the record on a line.
-pub(crate) fn serial_of(line: &[u8]) -> Option<Timestamp> {
+fn serial_of(line: &[u8]) -> Option<Timestamp> {
     let rest = line.strip_prefix(br#"{"serial":"#)?;
     let digits = &rest[..rest.iter().position(|byte| *byte == b',')?];
     str::from_utf8(digits).ok()?.parse().ok().map(Timestamp)
@@ -114,29 +114,32 @@ pub(crate) fn first_serial(segment: &Path) -> Option<Timestamp> {
     serial_of(&checked(&line)?)
 }
 
-/// The highest serial in the text of a file.
-pub(crate) fn last_serial_in(text: &[u8]) -> Option<Timestamp> {
-    text.rsplit(|byte| *byte == b'\n').find_map(serial_of)
-}
-
-/// The text of a file, without its damaged lines and its checksums. One that was dropped meanwhile has none.
-pub(crate) fn read(segment: &Path) -> io::Result<Vec<u8>> {
-    let file = match File::open(segment) {
+/// What `choose` makes of the lines of a file. It gets each with its serial and without its checksum, and gets no damaged line.
+/// A file that was dropped meanwhile has no lines.
+///
+/// Only one line is in memory at a time. The allocator would keep a buffer for the whole file in every thread that has read one.
+pub(crate) fn read<T>(
+    segment: &Path,
+    mut choose: impl FnMut(Timestamp, &str) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    let mut file = match File::open(segment) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        file => file?,
+        file => io::BufReader::new(file?.take(SEGMENT_BYTES_MAX)),
     };
-    let mut bytes = Vec::new();
-    file.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes)?;
-    let mut text = Vec::with_capacity(bytes.len());
-    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-        match checked(line) {
-            Some(line) => text.extend_from_slice(&line),
+    let (mut line, mut chosen) = (Vec::new(), Vec::new());
+    while file.read_until(b'\n', &mut line)? > 0 {
+        match checked(&line) {
+            Some(line) => {
+                let text = String::from_utf8_lossy(&line);
+                chosen.extend(serial_of(&line).and_then(|serial| choose(serial, &text)));
+            }
             // Zeros are what a power cut leaves of blocks that were never written.
             None if line.contains(&0) => {}
             None => state::note_damage(segment),
         }
+        line.clear();
     }
-    Ok(text)
+    Ok(chosen)
 }
 
 fn with_checksum(line: &[u8]) -> Vec<u8> {
@@ -166,7 +169,8 @@ mod tests {
         let mut lane = Lane::new(dir.path().to_owned(), 2 * SEGMENT_BYTES_MAX);
         lane.append(b"{\"serial\":17,\"user\":\"anna\"}\n").unwrap();
         let (_, path) = segments(dir.path()).unwrap().remove(0);
-        assert_eq!(read(&path).unwrap(), b"\n{\"serial\":17,\"user\":\"anna\"}\n");
+        let records = || read(&path, |_, line| line.parse::<serde_json::Value>().ok()).unwrap();
+        assert_eq!(records(), [serde_json::json!({ "serial": 17, "user": "anna" })]);
         let whole = fs::read(&path).unwrap();
         for bit in 0..whole.len() * 8 {
             let mut bytes = whole.clone();
@@ -175,7 +179,7 @@ mod tests {
             for serial in [lane.last_serial(), first_serial(&path)] {
                 assert!(serial.is_none_or(|serial| serial == Timestamp(17)), "bit {bit}");
             }
-            if let Ok(record) = serde_json::from_slice::<serde_json::Value>(&read(&path).unwrap()) {
+            for record in records() {
                 assert_eq!(record["user"], "anna", "bit {bit}");
             }
         }

@@ -1,7 +1,7 @@
 //! Reads the journals page by page, in the order of their serials. All calls block.
 
 use super::record::{JOURNALS, Record};
-use crate::lane::{self, serial_of};
+use crate::lane;
 use serde::{Deserialize, Serialize};
 use shoal_model::{Timestamp, is_named_after};
 use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
@@ -138,14 +138,9 @@ impl Reader {
             && let Some(segment) = self.segments.pop()
         {
             let wanted = self.serials.0..=self.serials.1;
-            let numbered = |line: &str| {
-                let serial = serial_of(line.as_bytes()).filter(|serial| wanted.contains(serial))?;
-                Some((serial, line.to_owned()))
-            };
-            self.lines = String::from_utf8_lossy(&lane::read(&segment)?)
-                .lines()
-                .filter_map(numbered)
-                .collect();
+            self.lines = lane::read(&segment, |serial, line| {
+                wanted.contains(&serial).then(|| (serial, line.to_owned()))
+            })?;
             if !self.is_backwards {
                 self.lines.reverse();
             }

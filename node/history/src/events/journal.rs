@@ -179,17 +179,15 @@ fn read_segment(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
     if written.is_ok_and(|written| Some(written.plus(CLOCK_SKEW_MAX)) < query.since) {
         return Ok(Vec::new());
     }
-    let bytes = lane::read(segment)?;
-    // The file's time says nothing about its serials, which are ahead of a clock that was set back.
-    if query.after.is_some() && lane::last_serial_in(&bytes) <= query.after {
-        return Ok(Vec::new());
-    }
-    let text = String::from_utf8_lossy(&bytes);
     // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a stack.
     let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
-    let lines = text.lines().filter(|line| line.contains(name));
-    let records = lines.filter_map(|line| serde_json::from_str(line).ok());
-    Ok(records.filter(|record| query.matches(record)).collect())
+    lane::read(segment, |serial, line| {
+        // The file's time says nothing about its serials, which are ahead of a clock that was set back.
+        if Some(serial) <= query.after || !line.contains(name) {
+            return None;
+        }
+        serde_json::from_str(line).ok().filter(|record| query.matches(record))
+    })
 }
 
 struct Writer {
