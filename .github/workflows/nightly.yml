@@ -17,7 +17,7 @@ jobs:
       fail-fast: false
       matrix:
         # c900aa98 is the release 0.1.0, from which every version upgrades.
-        lane: [ci, long, clients, soak, endurance, upgrade c900aa98, guest, cross, fuzz 5]
+        lane: [ci, long, clients, soak, endurance, upgrade c900aa98, guest, cross, fuzz 5, mutants 240]
     container:
       image: rust:1-bookworm
       options: --privileged --cgroupns=host --init

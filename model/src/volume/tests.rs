@@ -3,8 +3,8 @@
 use super::found::Doubt;
 use super::status::{BackupRecord, FormerData, MadeBackup, StandbyCopy};
 use super::{
-    Claim, CopyPolicy, Fate, Operation, SlotKey, SlotName, Source, Step, Volume, VolumePlugin,
-    claimed, sharing,
+    BackupPolicy, Claim, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey,
+    SlotName, Snapshots, Source, Step, Volume, VolumePlugin, claimed, rehearsal, sharing,
 };
 use crate::spec::{MountKind, OnPartition};
 use crate::{
@@ -192,6 +192,33 @@ fn a_backup_from_before_histories_were_kept_makes_the_history_partial() {
     let history = volume(|volume| volume.status.backups.last_success = Some(last)).backup_history();
     assert!(history.is_partial);
     assert_eq!(history.known.len(), 1);
+}
+
+#[test]
+fn only_a_volume_with_snapshots_wants_btrfs() {
+    let layout = |snapshots| volume(|volume| volume.policy.snapshots = snapshots).wanted_layout();
+    let settings = [Snapshots::Off, Snapshots::On { size_bytes: None }];
+    assert_eq!(settings.map(layout), [Layout::Directory, Layout::Btrfs]);
+}
+
+#[test]
+fn a_volume_is_rehearsed_only_if_it_has_a_command_for_that() {
+    let period = |verify: Option<&str>| {
+        let backup = BackupPolicy {
+            repository: Repository { location: "/backups".to_owned(), secret: "key".to_owned() },
+            schedule: None,
+            keep: Retention::default(),
+            pause_max: Duration::ZERO,
+            before: None,
+            after: None,
+            verify: verify.map(str::to_owned),
+            verify_every: None,
+            check_every: None,
+            size_bytes_min: None,
+        };
+        volume(|volume| volume.policy.backup = Some(backup)).rehearsal_period()
+    };
+    assert_eq!([None, Some("true")].map(period), [None, Some(rehearsal::VERIFY_EVERY_DEFAULT)]);
 }
 
 fn node(id: u128) -> NodeId {

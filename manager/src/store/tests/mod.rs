@@ -7,4 +7,5 @@ mod laws;
 mod networks;
 mod ownership;
 mod rules;
+mod volumes;
 mod watch;

@@ -7,26 +7,29 @@ use crate::control::tests::World;
 use crate::loops::deployer::Deployer;
 use crate::rules::Moment;
 use crate::rules::access::Gate;
+use crate::rules::volumes::changes::operation;
 use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use futures_util::StreamExt as _;
 use shoal_model::access::CredentialDigest;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
-    DeployStack, FindService, MayBuild, MayEnter, PlanChanges, RemoveNetwork, RemoveSecret,
-    RemoveService, RestoreVolumes, StageStack, UpdateService,
+    DeployStack, FindService, GetService, LogOut, MayBuild, MayEnter, PlanChanges, RemoveNetwork,
+    RemoveSecret, RemoveService, RestoreVolumes, StageStack, UpdateService,
 };
 use shoal_model::control::{ControlRequest, WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::stack::{Item, Stage};
+use shoal_model::volume::Source;
 use shoal_model::volume::feed::ListedBackup;
+use shoal_model::volume::found::LocalData;
 use shoal_model::volume::restore::{
     BackupList, Decision, Goal, ListKey, NamedVolume, Pick, RestoreAnswer,
 };
 use shoal_model::{
-    DeploymentId, Labels, NetworkId, SecretId, ServiceId, ServiceSpec, TaskId, Timestamp, Version,
-    Volume, VolumeId,
+    DeploymentId, Labels, NetworkId, OperationId, SecretId, ServiceId, ServiceSpec, TaskId,
+    Timestamp, Version, Volume, VolumeId,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -161,6 +164,46 @@ async fn a_request_is_admitted_again_in_a_newer_state_and_writes_only_to_its_sta
 
     world.ask(update(&world, WEB, |spec| spec.task.container.privileged = true)).await.unwrap();
     gate.readmit(&world.store.view()).unwrap_err();
+}
+
+#[tokio::test]
+async fn a_deployer_makes_only_its_own_stack_and_begins_no_adoption() {
+    let state = with_stacks(&[SHOP, BANK]).await.store.view();
+    let dan = state.access_of(Some(CredentialDigest::of_token("dan").id()), Timestamp(1)).unwrap();
+    let gate = Gate::open(&state, &dan, &RemoveService(WEB).into()).unwrap();
+    let may_make = |name| {
+        let stack = Object::Stack(Box::new(state.stack_by_name(name).unwrap().clone()));
+        gate.admit_writes(&state, &[StoreAction::Create(stack)]).is_ok()
+    };
+    assert_eq!(["shop", "bank"].map(may_make), [true, false]);
+    let may_begin = |source| {
+        let mut volume = Volume::clone(state.volume(VolumeId::from_bits(SHOP.bits)).unwrap());
+        volume.status.operation = Some(operation(OperationId::MIN, source, NODE, Timestamp(1)));
+        gate.admit_writes(&state, &[StoreAction::Update(Object::Volume(Box::new(volume)))]).is_ok()
+    };
+    let adoption = Source::Local(LocalData::Folder("/etc".to_owned()));
+    assert_eq!([Source::Empty, adoption].map(may_begin), [true, false]);
+}
+
+#[tokio::test]
+async fn a_repeated_request_counts_as_done_only_if_it_removes_what_is_gone() {
+    let state = with_stacks(&[SHOP]).await.store.view();
+    let vera =
+        state.access_of(Some(CredentialDigest::of_token("vera").id()), Timestamp(1)).unwrap();
+    let is_done = |request: ControlRequest| {
+        Gate::finds_it_done(&request, &Gate::open(&state, &vera, &request).unwrap_err())
+    };
+    assert!(is_done(RemoveService(ServiceId::MIN).into()));
+    assert!(!is_done(RemoveService(WEB).into()) && !is_done(GetService(ServiceId::MIN).into()));
+}
+
+#[tokio::test]
+async fn a_viewer_may_write_the_end_of_its_own_login() {
+    let state = with_stacks(&[SHOP]).await.store.view();
+    let id = CredentialDigest::of_token("vera").id();
+    let vera = state.access_of(Some(id), Timestamp(1)).unwrap();
+    let removal = StoreAction::Remove { key: ObjectKey::Credential(id), version: None };
+    Gate::open(&state, &vera, &LogOut.into()).unwrap().admit_writes(&state, &[removal]).unwrap();
 }
 
 #[tokio::test]
