@@ -20,7 +20,17 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shortest time between two updates. The first change after a pause is sent at once; later ones within this period are
 /// batched.
-const UPDATES_PERIOD: Duration = Duration::from_millis(4);
+const UPDATES_PERIOD_MIN: Duration = Duration::from_millis(4);
+
+/// The time between two updates while changes keep coming. Each update costs its node a transaction of nftables and a file,
+/// however few changes it has.
+const UPDATES_PERIOD_MAX: Duration = Duration::from_millis(32);
+
+/// Between these bounds, the period is the length of the burst so far divided by this. So a short burst is hardly delayed.
+const PERIODS_PER_BURST: u32 = 16;
+
+/// An update that comes this much later than it could have begins a new burst. Less may be a late timer on a busy leader.
+const BURST_GAP_MAX: Duration = Duration::from_millis(10);
 
 /// Bytes of changes at which a message is full, unless a single one has more.
 const MESSAGE_BYTES_FULL: usize = 4 << 20;
@@ -47,7 +57,7 @@ pub(super) async fn run(term: Arc<FeedTerm>, node_id: NodeId, mut stream: RpcStr
     };
     let (sender, receiver) = stream.split();
     let (id, wake) = term.open(node_id);
-    let mut active = Active { term: Arc::clone(&term), node_id, id, sender, update_sent_at: None };
+    let mut active = Active { term: Arc::clone(&term), node_id, id, sender, burst: None };
     let result = active.serve(receiver, &wake).await;
     term.close(node_id, id);
     match result {
@@ -61,7 +71,25 @@ struct Active {
     node_id: NodeId,
     id: u64,
     sender: RpcSender,
-    update_sent_at: Option<Instant>,
+    burst: Option<Burst>,
+}
+
+/// Updates that were each sent as soon as they could be.
+#[derive(Debug, Clone, Copy)]
+struct Burst {
+    began_at: Instant,
+    /// The next update is not sent before this.
+    next_at: Instant,
+}
+
+impl Burst {
+    /// The burst that an update sent `now` belongs to.
+    fn with_update(last: Option<Self>, now: Instant) -> Self {
+        let lasting = last.filter(|burst| now < burst.next_at + BURST_GAP_MAX);
+        let began_at = lasting.map_or(now, |burst| burst.began_at);
+        let period = (now - began_at) / PERIODS_PER_BURST;
+        Self { began_at, next_at: now + period.clamp(UPDATES_PERIOD_MIN, UPDATES_PERIOD_MAX) }
+    }
 }
 
 impl Active {
@@ -96,8 +124,8 @@ impl Active {
     /// Waits until there is something to send, and it may be sent. Dropping the future midway loses no wake-up, because
     /// the wake-up is put back.
     async fn due(&self, wake: &Notify) {
-        if let Some(sent_at) = self.update_sent_at {
-            tokio::time::sleep_until(sent_at + UPDATES_PERIOD).await;
+        if let Some(burst) = self.burst {
+            tokio::time::sleep_until(burst.next_at).await;
         }
         wake.notified().await;
     }
@@ -107,7 +135,7 @@ impl Active {
             for message in messages(&update) {
                 self.send(&NetFeedMessage::Update(message)).await?;
             }
-            self.update_sent_at = Some(Instant::now());
+            self.burst = Some(Burst::with_update(self.burst, Instant::now()));
         }
         if let Some(version) = batch.confirmed {
             self.send(&NetFeedMessage::Confirmed { version }).await?;
@@ -154,4 +182,22 @@ fn piece_len(changes: &[Changed]) -> usize {
     let changes = changes.iter().take(NET_CHANGES_PER_MESSAGE_MAX);
     let any = changes.len().min(1);
     changes.take_while(fits).count().max(any)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn updates_come_less_often_in_a_long_burst_and_quickly_again_after_a_pause() {
+        let mut burst = Burst::with_update(None, Instant::now());
+        let mut period_after = |pause: Duration| {
+            let now = burst.next_at + pause;
+            burst = Burst::with_update(Some(burst), now);
+            burst.next_at - now
+        };
+        let periods: Vec<_> = (0..100).map(|_| period_after(Duration::ZERO)).collect();
+        assert_eq!([periods[10], periods[99]], [UPDATES_PERIOD_MIN, UPDATES_PERIOD_MAX]);
+        assert_eq!(period_after(Duration::from_millis(20)), UPDATES_PERIOD_MIN);
+    }
 }
