@@ -3,6 +3,7 @@
 //! Signals go straight to the shims. This does not count as a stop by the user, so restart policies bring the
 //! containers back.
 
+use super::early_signal::EarlySignal;
 use crate::container::lifecycle::Halt;
 use crate::container::supervisor::{All, Entry};
 use crate::error::{Result, chain};
@@ -57,6 +58,7 @@ impl EngineHandle {
         let rest = wait_max.saturating_sub(grace).max(KILL_WAIT_MIN);
         let mut snapshots = entry.snapshots.clone();
         for (signal, wait) in [(info.config.stop_signal_number(), grace), (libc::SIGKILL, rest)] {
+            let early = EarlySignal::of(shim.pid(), signal);
             let mut sent = shim.kill(signal, false).await;
             if info.state.status == ContainerStatus::Paused {
                 sent = sent.and(shim.resume().await);
@@ -68,6 +70,8 @@ impl EngineHandle {
                 let state = &now.info.state;
                 now.gone || (state.pid != shim.pid() && state.status != ContainerStatus::Removing)
             });
+            let repeat = async { shim.kill(signal, false).await };
+            let over = EarlySignal::repeat_until(early, repeat, async { over.await.is_ok() });
             if timeout(wait, over).await.is_ok() {
                 return;
             }

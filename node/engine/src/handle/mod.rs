@@ -2,6 +2,7 @@
 
 mod archive;
 pub(crate) mod commit;
+mod early_signal;
 pub(crate) mod filters;
 pub(crate) mod freeze;
 pub(crate) mod halt;
@@ -35,6 +36,7 @@ use crate::requests::{
     AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry, LogOptions, Pruned,
     RemoveOptions, WaitCondition, WaitResult,
 };
+use early_signal::EarlySignal;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use shoal_model::ContainerId;
@@ -161,8 +163,11 @@ impl EngineHandle {
             (None, None) => Some(self.engine.env.options.stop_timeout),
             (None, Some(seconds)) => u64::try_from(seconds).ok().map(Duration::from_secs),
         };
-        signal_or_gone(entry, self.by(Signal { number, purpose })).await?;
-        if tokio::time::timeout(grace.unwrap_or(Duration::MAX), end_of_run(entry)).await.is_err() {
+        let early = EarlySignal::of(info.state.pid, number);
+        let send = || signal_or_gone(entry, self.by(Signal { number, purpose }));
+        send().await?;
+        let end = EarlySignal::repeat_until(early, send(), end_of_run(entry));
+        if tokio::time::timeout(grace.unwrap_or(Duration::MAX), end).await.is_err() {
             kill_and_wait(entry, self.author.clone()).await?;
         }
         self.announce(info.event("stop")).await;

@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("exec_runs_beside_and_tells_its_code", exec),
     ("a_missing_program_is_told_and_undone", missing_program),
     ("stop_kills_after_the_grace", stop_grace),
+    ("a_stop_signal_that_came_before_its_handler_is_repeated", early_stop),
     ("on_failure_restarts_so_often_and_no_more", on_failure),
     ("names_and_ports_conflict_clearly", conflicts),
     ("volumes_are_filled_shared_and_refused_while_in_use", volumes),
@@ -190,6 +191,19 @@ fn missing_program() {
             }
         })
         .await;
+        site.close(engine).await;
+    });
+}
+
+fn early_stop() {
+    block_on(async {
+        let site = Site::new();
+        let engine = site.engine_with_image().await;
+        let late = shell("sleep 2; trap 'exit 4' TERM; sleep 1000 & wait");
+        let id = engine.create(None, late).await.unwrap().id.to_string();
+        engine.start_container(&id).await.unwrap();
+        engine.stop(&id, Some(Duration::from_secs(60)), None).await.unwrap();
+        assert_eq!(engine.inspect(&id).await.unwrap().state.exit_code, 4);
         site.close(engine).await;
     });
 }

@@ -1,0 +1,56 @@
+//! A stop signal that comes before the program is ready for it.
+//!
+//! The kernel drops a signal for the first process of a container unless that has a handler (pid_namespaces(7)). A program that is
+//! stopped while it starts, or while its entry script runs, would go on for its whole grace period and then be killed.
+
+use std::time::Duration;
+
+/// The time between two looks for the handler.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+/// A signal that its process would not notice now.
+pub(super) struct EarlySignal {
+    pid: u32,
+    number: i32,
+}
+
+impl EarlySignal {
+    /// Call this before the signal is sent. `None`: the process handles, blocks or ignores it, or has ended.
+    pub(super) fn of(pid: u32, number: i32) -> Option<Self> {
+        let signal = Self { pid, number };
+        (!signal.is_in(&["SigCgt", "SigBlk", "SigIgn"])?).then_some(signal)
+    }
+
+    /// Waits for `end`. If the process gets a handler for an early signal before that, `repeat` runs once.
+    pub(super) async fn repeat_until(signal: Option<Self>, repeat: impl Future, end: impl Future) {
+        let repeating = async {
+            if let Some(signal) = signal {
+                // The first pause lets a program end whose handler came just in time.
+                tokio::time::sleep(LOOK_PERIOD).await;
+                while signal.is_in(&["SigCgt"]) != Some(true) {
+                    tokio::time::sleep(LOOK_PERIOD).await;
+                }
+                repeat.await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            _ = end => {}
+            () = repeating => {}
+        }
+    }
+
+    /// Whether one of these masks of proc_pid_status(5) has the signal.
+    fn is_in(&self, masks: &[&str]) -> Option<bool> {
+        let bit = 1_u64.checked_shl(u32::try_from(self.number).ok()?.checked_sub(1)?)?;
+        // The name of the process may be any bytes.
+        let status = std::fs::read(format!("/proc/{}/status", self.pid)).ok()?;
+        let status = String::from_utf8_lossy(&status);
+        let fields = status.lines().filter_map(|line| line.split_once(":\t"));
+        let mut chosen = fields.filter(|(name, _)| masks.contains(name));
+        Some(
+            chosen.any(|(_, mask)| u64::from_str_radix(mask, 16).is_ok_and(|mask| mask & bit != 0)),
+        )
+    }
+}
