@@ -295,13 +295,17 @@ pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str,
         .unwrap();
     let mut answers = shell.stdin.take().unwrap();
     let mut requests = BufReader::new(shell.stdout.take().unwrap()).lines();
-    while let Some(request) = requests.next_line().await.unwrap() {
+    let status = loop {
+        // A job in the background may keep the pipe open after the script has failed.
+        let request = tokio::select! {
+            Ok(Some(request)) = requests.next_line() => request,
+            status = shell.wait() => break status.unwrap(),
+        };
         let (action, host) = request.split_once(' ').unwrap();
         act(test, action, host).await;
         let init = test.cluster().host(host).unwrap().init_pid.unwrap_or(0);
         answers.write_all(format!("{init}\n").as_bytes()).await.unwrap();
-    }
-    let status = shell.wait().await.unwrap();
+    };
     let errors = std::fs::read_to_string(errors).unwrap();
     assert!(status.success(), "{errors}");
     eprint!("{errors}");

@@ -39,7 +39,7 @@ shoal svc rollout abort -q shop
 # A good canary promotes itself.
 shoal svc update -q --canary 90% --promote-after 2s --env-add V=2 shop
 soon is completed state shop
-has 'promoted the last canary' shoal svc explain shop
+has 'the last canary was promoted' shoal svc explain shop
 is 2 visit manager1 /
 end_visits
 
