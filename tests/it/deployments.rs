@@ -93,6 +93,31 @@ fn root_a_stack_larger_than_a_raft_entry_counts_whole_or_not_at_all() {
 }
 
 #[test]
+fn root_a_restart_does_not_bring_back_a_config_that_was_rolled_back() {
+    let script = r#"
+        cat >compose.yaml <<'END'
+services:
+  web:
+    image: busybox
+    command: sh -c 'grep good /page && exec sleep 1000'
+    stop_signal: SIGKILL
+    configs: [page]
+    healthcheck: {test: grep good /page, interval: 200ms}
+    deploy: {update_config: {monitor: 100ms, failure_action: pause}, rollback_config: {monitor: 100ms}}
+configs: {page: {file: page}}
+END
+        deploy() { echo "$1" >page; shoal stack deploy --resolve-image never -c compose.yaml shop; }
+        deploy good
+        fails paused deploy bad
+        shoal svc rollback shop_web
+        has 'older data of config `shop_page`' shoal svc restart shop_web
+        is good shoal svc exec shop_web cat /page
+        deploy 'good again'
+        is 'good again' shoal svc exec shop_web cat /page"#;
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_a_stack_has_a_history_a_diff_logs_and_a_rollback() {
     let script = r#"
         touch out/go1 out/go2

@@ -105,9 +105,10 @@ pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<S
     // A job chooses its data anew for each run.
     let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
     let warning = |used: &SecretRef| {
+        let kind = used.kind;
         format!(
-            "service `{}` still uses the older data of secret `{}`, because a job or an update has failed with the \
-             newer data. If the newer data is correct, deploy the files or update the secret again",
+            "service `{}` still uses the older data of {kind} `{}`, because a job or an update has failed with the \
+             newer data. If the newer data is correct, deploy the files or update the {kind} again",
             spec.name, used.name
         )
     };
@@ -120,12 +121,12 @@ pub(crate) fn revision_for_run(state: &State, used: &SecretRef) -> u64 {
     secret.map_or(used.revision, |secret| secret.newest.number)
 }
 
-/// Whether the secret has newer data than `used`, with which a one-off job has failed or from which a service was rolled
+/// Whether the secret or config has newer data than `used`, with which a one-off job has failed or from which a service was rolled
 /// back, and with which no job has completed. That data may be a typo, so only a change that brings it may hand it out.
 pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let id = used.id;
     let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
-    if used.kind != SecretKind::Secret || used.revision >= newest {
+    if used.revision >= newest {
         return false;
     }
     let jobs = state.secret_users(id).filter(|user| {
@@ -136,7 +137,9 @@ pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let ends: Vec<_> = jobs.flat_map(|job| states_of_run(state, job)).collect();
     let has_gone_back = |user: &Service| {
         let has_failed_with_it = |version: &SpecVersion| {
-            version.rollout == Rollout::Failed && version.spec.task.revision_of(id) == Some(newest)
+            // The failed update of a service with data pauses, and a person takes it back.
+            matches!(version.rollout, Rollout::Failed | Rollout::Paused)
+                && version.spec.task.revision_of(id) == Some(newest)
         };
         user.spec.job.is_none()
             && user.spec.task.revision_of(id) < Some(newest)
