@@ -79,14 +79,28 @@ use crate::render::template::Format;
 use crate::render::unset;
 use serde::Serialize;
 use serde_json::Value;
+use shoal_model::error::escaped;
 use std::collections::HashMap;
-use std::io::Write;
+use std::io::{IsTerminal as _, Write};
 
 /// Requests that one command has under way.
 const CALLS_AT_ONCE_MAX: usize = 32;
 
 /// Writes to standard output; a reader that went away ends the command quietly.
+///
+/// The text may quote what another user has written, so a terminal gets its control characters in a visible form.
 pub fn print(text: &str) -> Result<()> {
+    if std::io::stdout().is_terminal() { draw(&for_terminal(text)) } else { draw(text) }
+}
+
+/// Escapes all control characters but line feeds and tabs.
+fn for_terminal(text: &str) -> String {
+    let line = |line: &str| line.split('\t').map(escaped).collect::<Vec<_>>().join("\t");
+    text.replace("\r\n", "\n").split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// Like [`print()`], for a text that moves the cursor on purpose.
+fn draw(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => Err(CliError::Exit(0)),

@@ -1,7 +1,7 @@
 //! Shows the messages of a pull, push, load or import.
 
 use crate::client::Call;
-use crate::commands::print;
+use crate::commands::draw;
 use crate::error::{CliError, Result};
 use crate::render::human::size;
 use futures_util::StreamExt;
@@ -57,7 +57,7 @@ impl Progress {
             };
             match self {
                 Self::Hidden => {}
-                Self::Stdout => print(&line)?,
+                Self::Stdout => draw(&line)?,
                 Self::Stderr => eprint!("{line}"),
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::args::container::{StatsArgs, TopArgs};
 use crate::client::Client;
-use crate::commands::{CALLS_AT_ONCE_MAX, print};
+use crate::commands::{CALLS_AT_ONCE_MAX, draw, for_terminal, print};
 use crate::connection::config;
 use crate::error::{CliError, Result};
 use crate::render::list::{self, ListStyle};
@@ -108,5 +108,5 @@ fn redraw(table: &str, once: bool) -> Result<()> {
     if once || !std::io::stdout().is_terminal() {
         return print(table);
     }
-    print(&format!("\x1b[H{}\x1b[J", table.replace('\n', "\x1b[K\n")))
+    draw(&format!("\x1b[H{}\x1b[J", for_terminal(table).replace('\n', "\x1b[K\n")))
 }
