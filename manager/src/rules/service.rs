@@ -3,6 +3,7 @@
 use super::volumes::{namesakes, protection, writers};
 use super::{Failure, allocator, canary, defaults, expansion, preview, rollback, validate};
 use crate::store::State;
+use shoal_model::access::allowance::Allowed;
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::history::{History, Rollout};
@@ -12,7 +13,7 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::schedule::Runs;
 use shoal_model::service::UpdateStatus;
-use shoal_model::{Meta, Service, ServiceId, ServiceSpec, Timestamp, level};
+use shoal_model::{Meta, Service, ServiceId, ServiceSpec, Timestamp, is_named_after, level};
 use std::sync::Arc;
 
 pub(crate) fn written(service: Service) -> StoreAction {
@@ -112,6 +113,32 @@ pub(crate) fn take_back(
     Ok(actions)
 }
 
+/// A deployer's `forward-auth` may name a service of its stack that does not exist yet. Whoever took that name from outside of the
+/// stack would answer the route's visitors.
+fn refuse_awaited_name(state: &State, stack: Option<&str>, name: &str) -> Result<(), Failure> {
+    // Before that level there are neither deployers nor allowances.
+    let ends = name.match_indices('_').filter(|_| state.feature_level() >= level::V0_2);
+    let splits = ends.map(|(end, _)| (&name[..end], &name[end + 1..]));
+    for (other, short_name) in splits.filter(|(other, _)| Some(*other) != stack) {
+        let services = state.services_of_stack(other).into_iter();
+        let routes = services.flat_map(Service::specs).flat_map(|spec| &spec.routes);
+        let asked = routes.filter_map(|route| Some(&route.options.forward_auth.as_ref()?.service));
+        let entry = asked
+            .filter(|asked| {
+                is_named_after(asked, other) && [name, short_name].contains(&asked.as_str())
+            })
+            .map(|asked| Allowed::ForwardAuth(asked.clone()))
+            .find(|entry| !state.allowed_to(other).any(|allowed| allowed == entry));
+        if let Some(entry) = entry {
+            return Err(Failure::precondition(format!(
+                "`Name`: a route of stack `{other}` would send its visitors' requests to `{name}`: choose another name; if that is \
+                 meant, an admin can run `shoal stack allow {other} {entry}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(), Failure> {
     validate::service(spec, down_limit_min(state))?;
     check_change(&stored.spec, spec)?;
@@ -166,6 +193,7 @@ pub(crate) fn creation(
     let stack = spec.labels.get(STACK_LABEL).map(String::as_str);
     preview::check_member(state, stack, spec)?;
     namesakes::check(state, stack, spec)?;
+    refuse_awaited_name(state, stack, &spec.name)?;
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;

@@ -1,6 +1,6 @@
 //! The ways to the visitors and the clients of another stack.
 
-use super::fixture::{Fixture, labels, of_bank, of_stack, web};
+use super::fixture::{Fixture, has, labels, of_bank, of_stack, web};
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::route::{ForwardAuth, RouteSpec};
@@ -94,6 +94,20 @@ fn a_route_uses_nothing_of_another_stack() {
     fixture.refuses("--forward-auth auth", asking("auth"));
     fixture.allow(Allowed::ForwardAuth("auth".to_owned()));
     fixture.passes(asking("auth"));
+}
+
+#[test]
+fn no_other_stack_takes_a_name_that_forward_auth_waits_for() {
+    let mut fixture = Fixture::new();
+    let (service, path) = ("shop_eu_web".to_owned(), "/".to_owned());
+    let auth = ForwardAuth { service, port: 80, path, copy_headers: Vec::new() };
+    fixture.add_service(&web(guarded(|route| route.options.forward_auth = Some(auth))));
+    let in_stack =
+        |stack| web(|spec| (spec.name, spec.labels) = ("shop_eu_web".to_owned(), of_stack(stack)));
+    assert_eq!(fixture.refusal_of_admin(&in_stack("shop")), "");
+    has(&fixture.refusal_of_admin(&in_stack("shop_eu")), "allow shop --forward-auth shop_eu_web");
+    fixture.allow(Allowed::ForwardAuth("shop_eu_web".to_owned()));
+    assert_eq!(fixture.refusal_of_admin(&in_stack("shop_eu")), "");
 }
 
 #[test]
