@@ -10,7 +10,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
     use Severity::{Critical, Notice};
     match (condition.kind, condition.severity, condition.subject) {
         (Kind::QuorumLost, ..) => {
-            "Tasks on the missing machines may be down, and nothing is replaced, deployed or backed up until most managers are back. Other tasks keep running, unless they are set to stop when they are cut off."
+            "Tasks on the missing machines may be down, and nothing is replaced, deployed or backed up until most managers are back. Other tasks keep running, unless they are set to stop when they are cut off. A machine that reboots meanwhile serves no routes."
         }
         (Kind::QuorumFragile, ..) => {
             "This alone does not affect visitors or data. If one more manager fails, nothing can be deployed or moved until it is back."

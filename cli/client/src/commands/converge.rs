@@ -96,7 +96,7 @@ fn failure(service: &str, goal: Goal, progress: &Progress) -> Option<String> {
              Next: find the cause with `shoal svc logs {service}`."
         ),
         (None, Phase::Paused) => format!(
-            "service {service}: {reason}\nIts tasks stay as they are, so both versions may be serving. \
+            "service {service}: {reason}\nIts tasks stay as they are, so both versions may be serving, or neither. \
              Next: `shoal svc explain {service}` shows how to go on or back."
         ),
         (None, Phase::Failed) => format!("service {service}: {reason}"),
