@@ -73,7 +73,8 @@ impl Handler for UpdateVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
             let is_missing = call.context.volume_feeds.is_missing(volume_to_change(state, &self)?);
-            Ok((policy_change(state, &self, is_missing, call.context.clock.now())?, ()))
+            let (is_by_deployer, now) = (call.context.gate.is_some(), call.context.clock.now());
+            Ok((policy_change(state, &self, is_missing, is_by_deployer, now)?, ()))
         };
         call.context.propose_decided(call.state, decide).await
     }
@@ -84,6 +85,7 @@ pub(crate) fn policy_change(
     state: &State,
     request: &UpdateVolume,
     is_missing: bool,
+    is_by_deployer: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     let stored = volume_to_change(state, request)?;
@@ -118,7 +120,7 @@ pub(crate) fn policy_change(
     let mut volume = stored.clone();
     let mut policy = policy.clone();
     keep_snapshots(state, stored, &mut policy);
-    set_policy(&mut volume, policy, now);
+    set_policy(&mut volume, policy, is_by_deployer, now);
     // The target of an operation has staged the data in the layout and the size of the old policy.
     let shape = |volume: &Volume| {
         (volume.policy.copies.is_some(), volume.wanted_layout(), volume.policy.image_size_bytes())

@@ -277,7 +277,7 @@ pub(super) fn to_prepare(
             volume.bound_slots.extend((task.slot != 0).then(|| slot_of(task)));
             let policy = followed(&volume.policy, &volume.declared, declared);
             volume.declared = declared.clone();
-            set_policy(&mut volume, policy, now);
+            set_policy(&mut volume, policy, service.history.deployer.is_some(), now);
             volume.status.operation =
                 Some(operation(OperationId::from_bits(ids.bits()), Source::Holder, node.id, now));
             if volume.has_local_data() && check_layout(&volume, node).is_ok() {

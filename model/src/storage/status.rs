@@ -68,6 +68,9 @@ pub struct VolumeStatus {
     /// It is a preview's volume, and has had data that the preview may not have made. It then never goes with the preview.
     #[serde(default, with = "Setting::<9, 820>")]
     pub has_foreign_data: bool,
+    /// A deployer may have set one of the commands of the volume's backups.
+    #[serde(default, with = "Added::<9, 932>")]
+    pub has_deployers_commands: bool,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

@@ -196,7 +196,7 @@ fn change_policy(
     let mut policy = Box::new(volume.policy.clone());
     change(&mut policy);
     let request = UpdateVolume { id: volume.id, before: Box::new(volume.policy), policy };
-    volume::policy_change(&world.state, &request, false, world.wall())
+    volume::policy_change(&world.state, &request, false, false, world.wall())
 }
 
 pub(super) fn copy_policy(count: &str, within: Option<&str>) -> Option<CopyPolicy> {

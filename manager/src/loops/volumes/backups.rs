@@ -4,6 +4,7 @@
 use super::inputs::Inputs;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{backed_up_with, fail_backup, update};
+use crate::rules::volumes::commands;
 use crate::rules::{CLOCK_SETBACK_MAX, Pass};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::error::ReportedError;
@@ -40,7 +41,11 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     match outcome(inputs, volume, (id, reported), &policy.repository, pass) {
         Some(Ok(made)) => record(inputs, volume, &policy, id, made),
         Some(Err(err)) => fail_backup(&mut volume.status.backups, err.message, inputs.now),
-        None => {}
+        None => {
+            if let Err(held) = commands::check_backup(inputs.state, volume) {
+                fail_backup(&mut volume.status.backups, held.to_string(), inputs.now);
+            }
+        }
     }
 }
 

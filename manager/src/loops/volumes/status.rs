@@ -3,6 +3,7 @@
 use super::inputs::Inputs;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
+use crate::rules::volumes::commands::is_declared_by_deployer;
 use crate::rules::volumes::stamps::confirmed_epoch;
 use crate::rules::volumes::{group, protection};
 use crate::rules::{Pass, preview};
@@ -139,5 +140,6 @@ pub(super) fn follow_declaration(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
     keep_snapshots(inputs.state, volume, &mut policy);
     volume.declared = declared;
-    set_policy(volume, policy, inputs.now);
+    let is_by_deployer = is_declared_by_deployer(inputs.state, volume);
+    set_policy(volume, policy, is_by_deployer, inputs.now);
 }

@@ -30,7 +30,7 @@ pub use gate::Gate;
 pub(crate) use later::Later;
 pub(crate) use objects::refuse_shared_secret;
 pub(crate) use sight::Sight;
-pub(crate) use spec::locked_stacks;
+pub(crate) use spec::{is_confined, locked_stacks};
 pub(crate) use stacks::no_versions;
 pub use texts::censor;
 pub(crate) use views::certificate;

@@ -143,7 +143,14 @@ pub(crate) fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> 
 }
 
 /// Gives the volume a policy, and takes from its status what was true only of the old one.
-pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timestamp) {
+pub(crate) fn set_policy(
+    volume: &mut Volume,
+    policy: VolumePolicy,
+    is_by_deployer: bool,
+    now: Timestamp,
+) {
+    volume.status.has_deployers_commands =
+        super::commands::has_deployers(volume, &policy, is_by_deployer);
     let old = std::mem::replace(&mut volume.policy, policy);
     let new = &volume.policy;
     let status = &mut volume.status;

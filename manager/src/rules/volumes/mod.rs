@@ -1,6 +1,7 @@
 //! The rules about volumes, which the leader's loop and the control API share.
 //!
 //! * `changes`: the changes of a volume that both of those make.
+//! * `commands`: where the commands that a deployer has given to backups may run.
 //! * `group`: which volumes are useful only as of one instant.
 //! * `failover`: what a failover would do, and whether the leader may make it.
 //! * `protection`: what the specs of services do to a volume's settings.
@@ -16,6 +17,7 @@
 
 pub(crate) mod changes;
 mod choice;
+pub(crate) mod commands;
 pub(crate) mod failover;
 pub(crate) mod group;
 pub(crate) mod namesakes;

@@ -1,6 +1,6 @@
 //! What a node is told about volumes. Credentials go only to the node that needs them, and only for that long.
 
-use super::rehearsal;
+use super::{commands, rehearsal};
 use crate::store::State;
 use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{Place, is_same_place};
@@ -41,6 +41,7 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     // The commands of a backup may hold passwords.
     let mut sent = Volume { declared: VolumePolicy::default(), ..volume.clone() };
     sent.policy.backup.take_if(|_| volume.node_id != node_id);
+    sent.status.backups.wanted.take_if(|_| commands::check_backup(state, volume).is_err());
     // Only the leader needs these, and the reason of a failure may quote the command's output.
     sent.status.history = Default::default();
     sent.status.rehearsals = Default::default();

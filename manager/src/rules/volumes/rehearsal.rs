@@ -1,5 +1,6 @@
 //! What a rehearsal of a volume's backup consists of, and which node does it. Pure.
 
+use super::commands::{self, HeldCommand, Hook};
 use super::group;
 use super::placement::{UnfitNode, summary};
 use crate::rules::task_files;
@@ -46,6 +47,8 @@ pub(crate) enum RehearsalError {
     NoBackup { name: String },
     #[error(transparent)]
     Repository(#[from] RepositoryError),
+    #[error(transparent)]
+    Held(#[from] HeldCommand),
     #[error("no node can do it: {reasons}")]
     NoNode { reasons: String },
     #[error("on node `{node}`: {why}")]
@@ -59,6 +62,7 @@ impl<'a> Setup<'a> {
         let command = volume.policy.backup.as_ref().and_then(|policy| policy.verify.as_deref());
         let command = command.ok_or_else(|| RehearsalError::NoCommand { name: name.clone() })?;
         let (service, task) = model_task(state, volume).ok_or(RehearsalError::NoTask)?;
+        commands::check(state, volume, Hook::Verify)?;
         let volumes = mounted(state, volume, task);
         let parts = volumes.iter().map(|member| part(state, member)).collect::<Result<_, _>>()?;
         Ok(Self { command, service, task, volumes, parts })

@@ -109,6 +109,24 @@ refused 'may not read' dan service rollback -d shop_web
 refused 'may not read' dans_docker service rollback -d shop_web
 has 'as good as admins' shoal stack allow agents --bind /var/run/docker.sock:ro
 
+# A deployer's commands for backups get no rights that an admin gives later, until the admin has set them too.
+back_up() { shoal volume backup shop_data "$@"; }
+soon is completed state shop_web
+soon dan volume backup shop_data --before 'touch /photos/loot; true' --verify 'cat /photos/pet; true'
+shoal service update --no-resolve-image --mount-add "type=bind,source=$PWD/photos,target=/photos" shop_web
+refused 'a deployer has set its command `--before`' back_up
+refused 'a deployer has set its command `--before`' back_up --after true
+soon refused 'a deployer has set its command `--verify`' shoal volume verify shop_data
+has 'touch /photos/loot' shoal volume inspect --cluster shop_data
+test ! -e photos/loot
+back_up --before 'touch /photos/meant' --after '' --verify ''
+test -e photos/meant
+shoal service update --no-resolve-image --mount-rm /photos shop_web
+
+# What a deployer writes can't give commands to an admin's terminal.
+soon dan service update -d --no-resolve-image --label-add $'title=\e]0;mine\a' shop_web
+has 'title=\u{1b}]0;mine' script -qec "'$SHOAL' --host '$DOCKER_HOST' service inspect --pretty shop_web" /dev/null </dev/null
+
 # What an admin shares can be used as an external object, by both clients.
 cat >shared.yaml <<'END'
 version: "3.8"

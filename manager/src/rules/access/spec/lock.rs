@@ -47,6 +47,13 @@ pub(crate) fn enterable(state: &State, stack: &str, task: &Task) -> Result<(), F
     verdict(&check)
 }
 
+/// Whether the task is one of the stack, and has nothing that its deployers may not set.
+pub(crate) fn is_confined(state: &State, stack: &str, task: &Task) -> bool {
+    let mut check = Check::on(Occasion::Stored, state, stack);
+    add_task(&mut check, task);
+    task.stack() == Some(stack) && check.refusals.is_empty()
+}
+
 impl Check<'_> {
     /// Whether the objects of `stack` are not the caller's to change: it lacks the role there, or that stack is locked.
     pub(super) fn is_foreign(&self, stack: Option<&str>) -> bool {

@@ -28,4 +28,4 @@ mod version;
 mod volumes;
 
 pub(crate) use check::Check;
-pub(crate) use lock::{enterable, locked_stacks, unlocked};
+pub(crate) use lock::{enterable, is_confined, locked_stacks, unlocked};
