@@ -29,7 +29,9 @@ fn run(input: &[u8]) {
     assert_eq!(RESOLVER.answer(&answer, &[]), None, "two resolvers would never stop answering");
     let has_additional_records = question[10..12] != [0, 0];
     assert!(answer.len() <= if has_additional_records { 4_096 } else { 512 });
-    if answer != upstream {
+    // A forwarder passes unknown flags on (RFC 5625, section 4.1), also when it cuts an answer. The library refuses them.
+    let has_reserved_flag = |packet: &[u8]| packet.get(3).is_some_and(|flags| flags & 0x40 != 0);
+    if answer != upstream && !(has_reserved_flag(upstream) && has_reserved_flag(&answer)) {
         let packet = Packet::parse(&answer);
         // The library reads fewer types and classes than a client may ask for.
         assert!(packet.is_ok() || Packet::parse(question).is_err(), "{packet:?}");
