@@ -20,18 +20,21 @@ pub(super) const TARGET: Target = Target {
 /// An OPT record that offers 1,232 bytes.
 const EDNS: &[u8] = b"\0\0\x29\x04\xd0\0\0\x80\0\0\0";
 
+/// The bit `Z` in the fourth byte of a header.
+const RESERVED_FLAG: u8 = 0x40;
+
 static RESOLVER: LazyLock<OfflineResolver> = LazyLock::new(|| OfflineResolver::new(&table()));
 
 fn run(input: &[u8]) {
     let [question, upstream] = first_parts(input);
-    let Some(answer) = RESOLVER.answer(question, upstream) else { return };
+    let Some(mut answer) = RESOLVER.answer(question, upstream) else { return };
     assert_eq!(answer[..2], question[..2], "the id");
     assert_eq!(RESOLVER.answer(&answer, &[]), None, "two resolvers would never stop answering");
     let has_additional_records = question[10..12] != [0, 0];
     assert!(answer.len() <= if has_additional_records { 4_096 } else { 512 });
-    // A forwarder passes unknown flags on (RFC 5625, section 4.1), also when it cuts an answer. The library refuses them.
-    let has_reserved_flag = |packet: &[u8]| packet.get(3).is_some_and(|flags| flags & 0x40 != 0);
-    if answer != upstream && !(has_reserved_flag(upstream) && has_reserved_flag(&answer)) {
+    if answer != upstream {
+        // A forwarder passes unknown flags on (RFC 5625, section 4.1), also when it cuts an answer. The library refuses them.
+        answer[3] &= !upstream.get(3).map_or(0, |flags| flags & RESERVED_FLAG);
         let packet = Packet::parse(&answer);
         // The library reads fewer types and classes than a client may ask for.
         assert!(packet.is_ok() || Packet::parse(question).is_err(), "{packet:?}");
