@@ -2,14 +2,17 @@
 //!
 //! Under load, the C library's allocator took a third of the time of Raft's thread. But mimalloc touches a page or more
 //! for each size of block, which doubles the private memory of a shim and slows the start of a client.
+//!
+//! The daemon's large blocks also come from the C library. mimalloc keeps freed blocks with their thread, and the daemon has many
+//! threads that each need a large buffer now and then. `shoal_daemon`'s module `heap` returns those blocks to the kernel.
 
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::{CStr, c_char, c_int};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Set before the first allocation, and never after it.
-static IS_SERVER: AtomicBool = AtomicBool::new(false);
+/// The largest block that the daemon takes from mimalloc. The store's objects and the nodes of its maps are smaller.
+const DAEMON_BYTES_MAX: usize = 8 << 10;
 
 /// glibc calls this with the arguments of `main`, before Rust's runtime allocates anything.
 #[cfg(target_env = "gnu")]
@@ -20,26 +23,39 @@ static CHOOSE: extern "C" fn(c_int, *const *const c_char) = choose;
 extern "C" fn choose(count: c_int, words: *const *const c_char) {
     // SAFETY: `words` has `count` strings, as in `main`.
     let words = (0..count as usize).map(|at| unsafe { CStr::from_ptr(*words.add(at)) }.to_bytes());
-    IS_SERVER.store(is_server(words), Ordering::Relaxed);
+    ALLOCATOR.mimalloc_bytes_max.store(mimalloc_bytes_max(words), Ordering::Relaxed);
 }
 
-/// Must not allocate. A wrong answer costs only time.
-fn is_server<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> bool {
+/// Must not allocate. A wrong answer costs only time or memory.
+fn mimalloc_bytes_max<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> usize {
     let name = words.next().unwrap_or_default();
-    let command = words.next();
-    matches!(command, Some(b"daemon" | b"netd" | b"proxy")) || name.ends_with(b"dockerd")
+    match words.next() {
+        Some(b"netd" | b"proxy") => usize::MAX,
+        Some(b"daemon") => DAEMON_BYTES_MAX,
+        _ if name.ends_with(b"dockerd") => DAEMON_BYTES_MAX,
+        _ => 0,
+    }
 }
 
-struct ByRole;
+struct BySize {
+    /// The largest block that comes from mimalloc. Set before the first allocation, and never after it.
+    mimalloc_bytes_max: AtomicUsize,
+}
 
 #[global_allocator]
-static ALLOCATOR: ByRole = ByRole;
+static ALLOCATOR: BySize = BySize { mimalloc_bytes_max: AtomicUsize::new(0) };
+
+impl BySize {
+    fn uses_mimalloc(&self, bytes: usize) -> bool {
+        bytes <= self.mimalloc_bytes_max.load(Ordering::Relaxed)
+    }
+}
 
 macro_rules! forward {
-    ($method:ident($($argument:ident),*)) => {
-        // SAFETY: the caller keeps the contract of `GlobalAlloc`, and one allocator gets every call of this process.
+    ($self:ident, $layout:ident, $method:ident($($argument:ident),*)) => {
+        // SAFETY: the caller keeps the contract of `GlobalAlloc`, so it names a block with the size that chose its allocator.
         unsafe {
-            match IS_SERVER.load(Ordering::Relaxed) {
+            match $self.uses_mimalloc($layout.size()) {
                 true => MiMalloc.$method($($argument),*),
                 false => System.$method($($argument),*),
             }
@@ -47,22 +63,34 @@ macro_rules! forward {
     };
 }
 
-// SAFETY: both allocators are sound, and the choice never changes while a block exists.
-unsafe impl GlobalAlloc for ByRole {
+// SAFETY: both allocators are sound, and the choice for a size never changes while a block exists.
+unsafe impl GlobalAlloc for BySize {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        forward!(alloc(layout))
+        forward!(self, layout, alloc(layout))
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        forward!(alloc_zeroed(layout))
+        forward!(self, layout, alloc_zeroed(layout))
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        forward!(realloc(block, layout, size))
+        if self.uses_mimalloc(layout.size()) == self.uses_mimalloc(size) {
+            return forward!(self, layout, realloc(block, layout, size));
+        }
+        // SAFETY: the caller promises that `size` is valid for this alignment. The two blocks are distinct, and each has the
+        // bytes that are copied.
+        unsafe {
+            let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+            if !moved.is_null() {
+                moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                self.dealloc(block, layout);
+            }
+            moved
+        }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        forward!(dealloc(block, layout));
+        forward!(self, layout, dealloc(block, layout));
     }
 }
 
@@ -72,10 +100,27 @@ mod tests {
 
     #[test]
     fn only_daemons_get_mimalloc() {
-        let check = |line: &str| is_server(line.split(' ').map(str::as_bytes));
-        assert!(
-            ["shoal daemon", "shoal netd --run-root /r", "/usr/bin/dockerd"].into_iter().all(check)
-        );
-        assert!(!["", "shoal shim --bundle /b", "docker run daemon"].into_iter().any(check));
+        let limit = |line: &str| mimalloc_bytes_max(line.split(' ').map(str::as_bytes));
+        assert_eq!(["shoal daemon", "/usr/bin/dockerd"].map(limit), [DAEMON_BYTES_MAX; 2]);
+        assert_eq!(limit("shoal netd --run-root /r"), usize::MAX);
+        assert_eq!(["", "shoal shim --bundle /b", "docker run daemon"].map(limit), [0; 3]);
+    }
+
+    #[test]
+    fn a_block_keeps_its_content_and_alignment_when_it_moves_to_the_other_allocator() {
+        let allocator = BySize { mimalloc_bytes_max: AtomicUsize::new(1000) };
+        let mut layout = Layout::from_size_align(100, 256).unwrap();
+        // SAFETY: the block always has at least 100 bytes, and `layout` follows its size.
+        unsafe {
+            let mut block = allocator.alloc(layout);
+            block.write_bytes(7, 100);
+            for size in [1000, 1001, 1 << 20, 100, 5000] {
+                block = allocator.realloc(block, layout, size);
+                layout = Layout::from_size_align(size, 256).unwrap();
+                assert_eq!(std::slice::from_raw_parts(block, 100), [7; 100]);
+                assert_eq!(block.addr() % 256, 0);
+            }
+            allocator.dealloc(block, layout);
+        }
     }
 }

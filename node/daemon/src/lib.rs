@@ -15,6 +15,7 @@
 //! * `linux/events.rs` passes the events of the manager to the node's history.
 //! * `linux/disk.rs` watches for a nearly full disk. It removes only what can be made again.
 //! * `audit` says whether this manager records requests, and sends its audit log to receivers.
+//! * `heap` returns freed buffers to the kernel.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
 //! * `ops` implements the API's other interfaces with the lifecycle and the manager. `linux/bulk_port.rs` hands the
 //!   questions of managers to `shoal_queries`.
@@ -38,6 +39,7 @@ mod builder;
 mod clock;
 mod cluster_backup;
 mod config;
+mod heap;
 mod lifecycle;
 mod linux;
 mod logging;

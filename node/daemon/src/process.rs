@@ -100,6 +100,7 @@ pub fn main(invocation: &Invocation, page: ServePage) -> ExitCode {
 }
 
 fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), DaemonError> {
+    crate::heap::configure();
     let inherited = service::inherited_sockets();
     let config = Config::load(invocation)?;
     let levels = logging::start(&config.options.log, config.options.log_json)?;
@@ -136,6 +137,7 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
         if let Err(err) = reserve_ports(of_mesh) {
             tracing::warn!(err = chain(&err), "failed to reserve the ports of the mesh");
         }
+        drop(shoal_spawn::spawn_on(runtime.handle(), crate::heap::keep_trimmed()));
         runtime.block_on(run(invocation, &config, &levels, inherited, page))
     };
     // Drop this first: a process that waits for the pid file to disappear must find the data root free.
