@@ -31,6 +31,12 @@ print(swarm["Version"]["Index"], file=open("version", "w"))
 END
 curl -sS --fail-with-body --unix-socket "$(socket)" --json @spec.json "http://shoal/swarm/update?version=$(cat version)" >&2
 
+# Two bounded stores in memory would also fill for most of the run, and hide a leak or look like one. So they are filled now:
+# each node's last 1,024 events, and the state that QUIC keeps for each of the 4,096 streams from a manager to its leader.
+repeat() { curl -fsS --fail-early --unix-socket "$HOSTS/$1/run/shoal.sock" "${@:2}" >/dev/null; }
+for node in "${managers[@]}" worker1; do repeat "$node" -X POST 'http://shoal/images/busybox/tag?repo=busybox&n=[1-1024]'; done
+repeat manager2 'http://shoal/configs?n=[1-4096]'
+
 mkdir shop
 cat >shop/Dockerfile <<'END'
 FROM busybox
