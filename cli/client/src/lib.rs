@@ -15,6 +15,7 @@
 //! * `commands::scope` says whether a command is about one machine or about the cluster. For the cluster,
 //!   `connection::managers` finds a manager that answers, among those that `connection::roster` has stored.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
+//! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to a terminal.
 //! * `archive` packs and unpacks the user's files.
 //! * `doctor` checks a daemon and its cluster without changing them, and writes the file for a bug report. See
 //!   docs/reference/doctor.md.
@@ -40,6 +41,10 @@
 //! * The output of another machine is bounded, and never becomes part of a command.
 //! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no request of the page
 //!   until the daemon has confirmed that limit.
+
+// Its macros reach only the modules that follow it.
+#[macro_use]
+mod escaping;
 
 mod archive;
 mod args;

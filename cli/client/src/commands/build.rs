@@ -289,9 +289,9 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Option<Aux>> {
                 }
             }
         }
-        eprint!("{}", steps.draw(start.elapsed()));
+        std::eprint!("{}", steps.draw(start.elapsed()));
     };
-    eprint!("{}", steps.end(start.elapsed()));
+    std::eprint!("{}", steps.end(start.elapsed()));
     if let Ok(Some(Aux::Built { id })) = &ended {
         eprintln!("\nSuccessfully built {id}");
     }

@@ -46,7 +46,7 @@ pub(super) async fn until_interrupted(
 
 async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
     let is_live = !quiet && std::io::stderr().is_terminal();
-    let erase = if is_live { "\r\x1b[K" } else { "" };
+    let erase = || std::eprint!("{}", if is_live { "\r\x1b[K" } else { "" });
     let changes = Changes::watch(client, "service,task", Some(service)).await;
     let mut reasons = Reasons::new();
     let mut shown = String::new();
@@ -56,18 +56,21 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
         let progress: Progress =
             progress.map_err(|error| goes_on(error, &format!("shoal svc ps {service}")))?;
         for warning in progress.warnings.iter().filter(|text| warned.insert((*text).clone())) {
-            eprintln!("{erase}WARNING: {}", harmless(warning));
+            erase();
+            eprintln!("WARNING: {}", harmless(warning));
             shown.clear();
         }
         let news =
             if quiet { String::new() } else { reasons.news(client, service, &progress).await };
         if !news.is_empty() {
-            eprint!("{erase}{news}");
+            erase();
+            eprint!("{news}");
             shown.clear();
         }
         if is_live && progress.summary != shown {
             shown.clone_from(&progress.summary);
-            eprint!("{erase}overall progress: {shown}");
+            erase();
+            eprint!("overall progress: {shown}");
         }
         if let Some(text) = failure(service, goal, &progress) {
             return Err(CliError::NotConverged(text));
@@ -81,7 +84,8 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     .await?;
     super::spread::await_second_copy(client, service, quiet).await;
     if !quiet {
-        eprintln!("{erase}verify: Service converged");
+        erase();
+        eprintln!("verify: Service converged");
     }
     Ok(())
 }

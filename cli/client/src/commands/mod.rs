@@ -73,13 +73,13 @@ pub(crate) use dispatch::dispatch;
 use crate::args::{FormatArgs, ListArgs};
 use crate::connection::config;
 use crate::error::{CliError, Result};
+use crate::escaping::for_terminal;
 use crate::interrupt::until_interrupted;
 use crate::render::list::ListStyle;
 use crate::render::template::Format;
 use crate::render::unset;
 use serde::Serialize;
 use serde_json::Value;
-use shoal_model::error::escaped;
 use std::collections::HashMap;
 use std::io::{IsTerminal as _, Write};
 
@@ -91,12 +91,6 @@ const CALLS_AT_ONCE_MAX: usize = 32;
 /// The text may quote what another user has written, so a terminal gets its control characters in a visible form.
 pub fn print(text: &str) -> Result<()> {
     if std::io::stdout().is_terminal() { draw(&for_terminal(text)) } else { draw(text) }
-}
-
-/// Escapes all control characters but line feeds and tabs.
-fn for_terminal(text: &str) -> String {
-    let line = |line: &str| line.split('\t').map(escaped).collect::<Vec<_>>().join("\t");
-    text.replace("\r\n", "\n").split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Like [`print()`], for a text that moves the cursor on purpose.

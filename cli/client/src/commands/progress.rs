@@ -3,6 +3,7 @@
 use crate::client::Call;
 use crate::commands::draw;
 use crate::error::{CliError, Result};
+use crate::escaping::for_terminal;
 use crate::render::human::size;
 use futures_util::StreamExt;
 use hyper::StatusCode;
@@ -35,9 +36,14 @@ impl Progress {
         let clear = if live { "\x1b[K" } else { "" };
         let mut messages = call.json_lines::<Message>().await?;
         while let Some(message) = messages.next().await.transpose()? {
-            let message = unless_error(message)?;
+            let mut message = unless_error(message)?;
+            if live {
+                for text in [&mut message.id, &mut message.status] {
+                    *text = for_terminal(text);
+                }
+            }
             if matches!(message.aux, Some(Aux::PushedOnePlatform { .. })) {
-                eprintln!(
+                std::eprintln!(
                     "{clear}Not all platforms of the image are here, so only one was pushed, with its own digest."
                 );
             }
@@ -58,7 +64,7 @@ impl Progress {
             match self {
                 Self::Hidden => {}
                 Self::Stdout => draw(&line)?,
-                Self::Stderr => eprint!("{line}"),
+                Self::Stderr => std::eprint!("{line}"),
             }
         }
         Ok(result)

@@ -2,9 +2,10 @@
 
 use crate::args::container::{StatsArgs, TopArgs};
 use crate::client::Client;
-use crate::commands::{CALLS_AT_ONCE_MAX, draw, for_terminal, print};
+use crate::commands::{CALLS_AT_ONCE_MAX, draw, print};
 use crate::connection::config;
 use crate::error::{CliError, Result};
+use crate::escaping::for_terminal;
 use crate::render::list::{self, ListStyle};
 use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};

@@ -1,5 +1,6 @@
 //! Lines at the bottom of a terminal that are drawn again and again.
 
+use crate::escaping::for_terminal;
 use crate::render::human;
 use crate::terminal;
 use std::io::IsTerminal;
@@ -22,13 +23,14 @@ impl Board {
         }
         let (rows, columns) =
             terminal::size().filter(|size| size.0 > 1 && size.1 > 1).unwrap_or((24, 80));
+        let text = for_terminal(text);
         let lines = text.lines().take(usize::from(rows) - 1);
         let text: String =
             lines.map(|line| human::ellipsis(line, usize::from(columns) - 1) + "\n").collect();
         if text != self.shown {
             match self.shown.lines().count() {
                 0 => eprint!("{text}"),
-                up => eprint!("\r\x1b[{up}A\x1b[J{text}"),
+                up => std::eprint!("\r\x1b[{up}A\x1b[J{text}"),
             }
             self.shown = text;
         }
