@@ -1,6 +1,7 @@
 //! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
 //! hold nothing that changes with time.
 
+use crate::rules::access::Later;
 use crate::rules::task::{is_on_down_node, longest_fence_timeout};
 use crate::rules::volumes::changes::{operation, operation_name, set_policy};
 use crate::rules::volumes::placement::check_layout;
@@ -277,7 +278,8 @@ pub(super) fn to_prepare(
             volume.bound_slots.extend((task.slot != 0).then(|| slot_of(task)));
             let policy = followed(&volume.policy, &volume.declared, declared);
             volume.declared = declared.clone();
-            set_policy(&mut volume, policy, service.history.deployer.is_some(), now);
+            let is_by_deployer = Later::new(state).has_deployers_settings(service);
+            set_policy(&mut volume, policy, is_by_deployer, now);
             volume.status.operation =
                 Some(operation(OperationId::from_bits(ids.bits()), Source::Holder, node.id, now));
             if volume.has_local_data() && check_layout(&volume, node).is_ok() {

@@ -94,6 +94,11 @@ impl<'a> Later<'a> {
         service.stack().filter(|_| is_confined)
     }
 
+    /// Whether a part of the service's spec may be a deployer's. An admin who changes one setting keeps all others unread.
+    pub(crate) fn has_deployers_settings(&self, service: &Service) -> bool {
+        service.stack().is_some_and(|stack| self.changer_since(service, stack, 0).is_some())
+    }
+
     /// The present rights of the author of the stack's deployment. `None`: it is an admin.
     fn author_of(&self, stack: &Stack) -> Result<Option<Access>, Failure> {
         if !stack.deployment.is_confined {

@@ -3,7 +3,7 @@
 //! They are stored with the volume, and so outlast the spec for which they were allowed. They must not run in a task to which an
 //! admin has since given more than a deployer may have, unless the spec of that task's service has them too.
 
-use crate::rules::access::is_confined;
+use crate::rules::access::{Later, is_confined};
 use crate::store::State;
 use shoal_model::Volume;
 use shoal_model::volume::{VolumePolicy, declaration};
@@ -61,7 +61,9 @@ pub(super) fn has_deployers(volume: &Volume, policy: &VolumePolicy, is_by_deploy
 /// Whether a deployer may have written what the services of the volume's stack declare.
 pub(crate) fn is_declared_by_deployer(state: &State, volume: &Volume) -> bool {
     let mut services = volume.stack().into_iter().flat_map(|stack| state.services_of_stack(stack));
-    services.any(|service| service.history.deployer.is_some() && !service.spec.volumes.is_empty())
+    let later = Later::new(state);
+    services
+        .any(|service| !service.spec.volumes.is_empty() && later.has_deployers_settings(service))
 }
 
 /// Checks that the commands around a backup may run.

@@ -126,6 +126,7 @@ shoal service update --no-resolve-image --mount-rm /photos shop_web
 # What a deployer writes can't give commands to an admin's terminal.
 soon dan service update -d --no-resolve-image --label-add $'title=\e]0;mine\a' shop_web
 has 'title=\u{1b}]0;mine' script -qec "'$SHOAL' --host '$DOCKER_HOST' service inspect --pretty shop_web" /dev/null </dev/null
+refused 'title\u{1b}]0;mine' script -qec "'$SHOAL' --host '$DOCKER_HOST' service ls --filter "$'"title\e]0;mine\a"' /dev/null </dev/null
 
 # What an admin shares can be used as an external object, by both clients.
 cat >shared.yaml <<'END'
@@ -163,3 +164,22 @@ shoal stack deploy -d -c db.yaml shop_eu
 by_update 'not a valid volume name' --label-add v=/../bank_data --mount-add 'source=shop_q{{.Service.Labels.v}},target=/loot'
 dan service update --no-resolve-image --mount-add 'source={{.Service.Name}},target=/own' shop_web
 has shop_web dan volume ls
+
+# A command stays a deployer's if an admin changes another setting before the volume exists.
+invite bea --role deployer --stack blog
+shoal stack allow blog --image busybox --backup "$PWD/blog"
+cat >planted.yaml <<END
+services:
+  web: {deploy: {replicas: 0}}
+volumes:
+  data:
+    x-backup: {to: $PWD/blog, secret: key, schedule: "@yearly", before: touch /photos/loot; true}
+END
+as bea shoal stack deploy -c compose.yaml -c planted.yaml blog
+shoal service update --no-resolve-image --env-add MODE=live --replicas 1 blog_web
+soon has 'touch /photos/loot' shoal volume inspect --cluster blog_data
+soon shoal volume backup blog_data
+echo "services: {web: {volumes: ['$PWD/photos:/photos']}}" >photos.yaml
+shoal stack deploy -c compose.yaml -c photos.yaml blog
+refused 'a deployer has set its command `--before`' shoal volume backup blog_data
+test ! -e photos/loot
