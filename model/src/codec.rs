@@ -11,7 +11,7 @@ pub mod plain;
 #[cfg(test)]
 mod tests;
 
-pub use added::{Added, Field, Setting};
+pub use added::{Added, Field, Setting, with_all_fields};
 pub use bytes::{CodecError, VALUE_BYTES_MAX};
 
 use added::{Pass, Section};

@@ -124,6 +124,15 @@ impl Pass {
     }
 }
 
+/// Runs `body`, in which added fields take positions like all others. It lets a deserializer that makes samples fill them.
+pub fn with_all_fields<T>(body: impl FnOnce() -> T) -> T {
+    let interrupted = Pass::begin(Vec::new(), u32::MAX);
+    with_pass(|pass| pass.inside = Some(Tag { level: u32::MAX, number: u32::MAX }));
+    let value = body();
+    Pass::end(interrupted);
+    value
+}
+
 /// `None` outside of a pass: the frozen protocols have no added fields.
 fn with_pass<T>(body: impl FnOnce(&mut Pass) -> T) -> Option<T> {
     PASS.with_borrow_mut(|pass| pass.as_mut().map(body))

@@ -49,6 +49,8 @@ mod tests {
         let messages = [
             message::<crate::usage::files::Frame>("Frame"),
             message::<crate::requests::RequestFrame>("RequestFrame"),
+            message::<crate::requests::Query>("RequestQuery"),
+            message::<crate::requests::Share>("RequestShare"),
             message::<crate::audit::Query>("AuditQuery"),
             message::<crate::audit::Page>("AuditPage"),
             message::<crate::audit::LogState>("AuditState"),

@@ -98,3 +98,25 @@ pub fn released(name: &str) -> Vec<PathBuf> {
     let folders = std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the checkout is readable");
     folders.flatten().map(|folder| folder.path().join(name)).filter(|path| path.exists()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde::Deserialize;
+    use shoal_model::codec::Added;
+
+    #[derive(Serialize, Deserialize)]
+    struct Record<const NUMBER: u32> {
+        old: u8,
+        #[serde(default, with = "Added::<9, NUMBER>")]
+        added: bool,
+    }
+
+    #[test]
+    fn samples_notice_that_an_added_field_has_changed_its_tag() {
+        let released = maker::samples::<Record<1>>(&mut Maker::default());
+        let keeps = |now: Message| released.iter().all(|it| (now.again)(it).as_ref() == Some(it));
+        assert!(keeps(message::<Record<1>>("Record")));
+        assert!(!keeps(message::<Record<2>>("Record")));
+    }
+}

@@ -4,7 +4,7 @@ use crate::layout::{Kind, Layout};
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Visitor};
 use serde::{Deserializer, Serialize};
-use shoal_model::codec::encode;
+use shoal_model::codec::{FORMAT_PLAIN, encode, plain, with_all_fields};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Types that parse a string get the first of these that they accept.
@@ -20,20 +20,25 @@ const TRIES_MAX: usize = 500;
 /// Below this depth lists and options are empty, so that recursive types end.
 const DEPTH_MAX: usize = 24;
 
-/// Encoded values that together have every variant which `maker` has not shown yet.
+/// Encoded values that together have every variant and added field which `maker` has not shown yet.
 pub(crate) fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec<Vec<u8>> {
     let mut samples = Vec::new();
     let mut tries = 0;
     while tries < TRIES_MAX {
         tries += 1;
         maker.used.clear();
-        match T::deserialize(&mut *maker) {
-            Ok(value) if samples.is_empty() || !maker.used.is_subset(&maker.shown) => {
-                samples.push(encode(&value).expect("a sample is small"));
-                maker.shown.append(&mut maker.used);
-                tries = 0;
+        match with_all_fields(|| T::deserialize(&mut *maker)) {
+            Ok(value) => {
+                let bytes = encode(&value).expect("a sample is small");
+                let mut tags = tags(&bytes);
+                let is_new = !maker.used.is_subset(&maker.shown) || !tags.is_subset(&maker.tags);
+                if samples.is_empty() || is_new {
+                    samples.push(bytes);
+                    maker.shown.append(&mut maker.used);
+                    maker.tags.append(&mut tags);
+                    tries = 0;
+                }
             }
-            Ok(_) => {}
             Err(err) => {
                 let choice = maker.texts.entry(maker.last_text).or_default();
                 *choice += 1;
@@ -42,6 +47,18 @@ pub(crate) fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec
         }
     }
     samples
+}
+
+/// The level and the number of an added field.
+type Tag = (u32, u32);
+
+/// The added fields that are set in an encoded value.
+fn tags(bytes: &[u8]) -> BTreeSet<Tag> {
+    if bytes[0] == FORMAT_PLAIN {
+        return BTreeSet::new();
+    }
+    let sections = plain::decode_prefix::<Vec<(Tag, bool, Vec<u8>)>>(&bytes[1..]);
+    sections.expect("sections follow the format").0.into_iter().map(|(tag, ..)| tag).collect()
 }
 
 /// A type's name, and the number of a field or variant in it.
@@ -62,6 +79,10 @@ pub(crate) struct Maker {
     /// The variants in the current value, and in the samples so far.
     used: BTreeSet<Site>,
     shown: BTreeSet<Site>,
+    /// The added fields that are set in the samples so far.
+    tags: BTreeSet<Tag>,
+    /// The last value of each field that is a flag.
+    flags: BTreeMap<Site, bool>,
 }
 
 impl Maker {
@@ -100,7 +121,9 @@ impl<'de> Deserializer<'de> for &mut Maker {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_bool(self.number().is_multiple_of(2))
+        let first = self.number().is_multiple_of(2);
+        visitor
+            .visit_bool(*self.flags.entry(self.field).and_modify(|it| *it = !*it).or_insert(first))
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -1,8 +1,11 @@
 //! The messages of `shoal_model`. Other crates check their private types themselves.
 
 use crate::{Message, check, message};
+use shoal_model::access::port;
 use shoal_model::volume::{feed, restore};
-use shoal_model::{automation, command, control, images, netstate, reach, rpc, session};
+use shoal_model::{
+    automation, command, control, floating, images, ingress_check, netstate, reach, rpc, session,
+};
 
 const MESSAGES: &[Message] = &[
     message::<command::Command>("Command"),
@@ -46,7 +49,12 @@ const MESSAGES: &[Message] = &[
     message::<feed::ListedBackup>("ListedBackup"),
     message::<restore::FileQuery>("FileQuery"),
     message::<restore::FilePart>("FilePart"),
-    message::<shoal_model::ingress_check::IngressCheck>("IngressCheck"),
+    message::<ingress_check::IngressCheck>("IngressCheck"),
+    message::<ingress_check::ProxyCheck>("ProxyCheck"),
+    message::<floating::FloatingOrders>("FloatingOrders"),
+    message::<floating::FloatingReport>("FloatingReport"),
+    message::<port::CheckAccessPort>("CheckAccessPort"),
+    message::<port::PortCheck>("PortCheck"),
 ];
 
 #[test]
