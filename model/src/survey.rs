@@ -136,6 +136,13 @@ impl std::iter::Sum for Counts {
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |counts: &Counts| format!("{} of {}", counts.failed, counts.ended());
+        if self.visitors.new.sent == 0 && self.probes.new.ended() > 0 {
+            let Versions { old, new } = self.probes.map(shown);
+            return write!(
+                f,
+                "the new version failed {new} test requests that Shoal sent to its route, while the old one failed {old}"
+            );
+        }
         let Versions { old, new } = self.visitors.map(shown);
         write!(f, "the new version failed {new} requests, while the old one failed {old}")?;
         if self.probes.new.ended() == 0 {

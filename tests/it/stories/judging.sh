@@ -9,6 +9,12 @@ numbers='the new version failed '
 began=$(this_moment)
 
 docker node update --label-add shoal.ingress=true worker1
+
+# Where nobody visits, Shoal's own requests find a broken front page.
+shoal svc create -q --name quiet --stop-signal KILL -e V=1 --route quiet.localhost:80 --no-resolve-image busybox sh -c "$site_program"
+refused 'test requests that Shoal sent' shoal svc update --env-add V=bad quiet
+docker service rm quiet
+
 open_shop
 soon is 1 visit worker1 /
 first=$(docker service ps -q shop)

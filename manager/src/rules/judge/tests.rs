@@ -172,10 +172,29 @@ fn what_earlier_tasks_have_left_unanswered_while_they_started_is_no_reason_for_a
 #[test]
 fn a_good_update_waits_only_until_it_is_known_to_be_good() {
     let slow = [Load { per_second: 0.5, ..CURL }];
-    for (loads, millis) in [(&[][..], 200), (&[CROWD], 1_800), (&slow, 2_000)] {
+    for (loads, millis) in [(&[][..], 800), (&[CROWD], 1_800), (&slow, 2_000)] {
         for run in runs(Site { loads, ..UPDATE }, 5) {
             assert!(run.went_on <= Duration::from_millis(millis), "{run:?}");
-            assert!(!loads.is_empty() || run.probes == 0, "{run:?}");
+            assert!(!loads.is_empty() || run.probes <= 16, "{run:?}");
+        }
+    }
+}
+
+#[test]
+fn an_update_of_a_site_without_visitors_is_judged_by_probes() {
+    let hangs: Program = |_, _| None;
+    let loads_slowly: Program = |_, second| (second >= 20).then_some(0.0);
+    for nodes in [1, 3] {
+        let quiet = Site { loads: &[], nodes, ..UPDATE };
+        for run in [BROKEN, hangs].into_iter().flat_map(|new| runs(Site { new, ..quiet }, 40)) {
+            assert!(run.failed < NEVER && run.went_on == NEVER, "{run:?}");
+        }
+        for (old, new, seconds) in
+            [(BROKEN, BROKEN, 1), (hangs, hangs, 3), (BROKEN, GOOD, 1), (GOOD, loads_slowly, 25)]
+        {
+            for run in runs(Site { old, new, ..quiet }, 40) {
+                assert!(run.failed == NEVER && run.went_on.as_secs() <= seconds, "{run:?}");
+            }
         }
     }
 }

@@ -24,6 +24,8 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 const REQUESTS_FOR_UPDATE: u64 = 10;
 /// If visitors have not brought those requests by then, probes do.
 const VISITORS_AWAITED_FOR: Duration = Duration::from_secs(1);
+/// The same as [`WAIT_MAX`] for a site without visitors, while its probes raise no suspicion.
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A canary must have served so many requests of visitors to be promoted.
 pub(crate) const REQUESTS_FOR_PROMOTION: u64 = 50;
 /// So many good probes confirm a promotion that would otherwise rest on one client, one path or one node.
@@ -231,7 +233,14 @@ impl Trial {
     fn score_with_unanswered(&self) -> Score {
         let mut score = self.score();
         score.visitors.new = at_worst(score.visitors.new);
+        if score.visitors.new.sent == 0 {
+            score.probes.new = at_worst(score.probes.new);
+        }
         score
+    }
+
+    fn is_visited(&self) -> bool {
+        self.visited.values().any(|is_visited| *is_visited)
     }
 
     fn is_newly_suspected(&self, now: Duration) -> bool {
@@ -267,7 +276,9 @@ impl Trial {
         let mut parts = recent.visitor_views(false).into_iter();
         let does_old_serve = is_old_well(tallies.old.visitors())
             || parts.any(|part| part.old.served >= SERVED_MIN && is_old_well(part.old));
-        tallies.new.visitors().failed > 0
+        let has_only_probes =
+            !self.release.is_canary && tallies.new.visitors().sent == 0 && !self.is_visited();
+        (tallies.new.visitors().failed > 0 || has_only_probes)
             && does_old_serve
             && !serves_other_paths(&tallies.new)
             && !(self.is_newly_suspected(now) && has_untried_paths(&tallies))
@@ -305,12 +316,17 @@ impl Trial {
         let is_cleared = is_tried && self.suspected_since.is_none();
         let is_failing =
             self.total.visitor_views(nodes.len() > 1).into_iter().all(fails_most_unlike_old);
-        let is_silent = self.silent_for(now) >= SILENCE_NOTICED;
+        // Without visitors, only the old version's answers show that probes can get any.
+        let is_silent =
+            self.silent_for(now) >= SILENCE_NOTICED && (!is_quiet || score.probes.old.served > 0);
         let stalls = self.stall.lasted(now).is_some();
         if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
             return Verdict::Pending;
         }
-        if is_quiet || is_cleared || self.compared_for(now) >= WAIT_MAX {
+        let is_in_doubt = self.suspected_since.is_some()
+            || (self.silent_since.is_some() && score.probes.old.served > 0);
+        let wait_max = if is_quiet && !is_in_doubt { QUIET_WAIT_MAX } else { WAIT_MAX };
+        if nodes.is_empty() || is_cleared || self.compared_for(now) >= wait_max {
             // The totals also hold what earlier tasks have left unanswered while they were starting.
             let hangs = stalls && self.stall.is_most();
             let score = if hangs { self.score_with_unanswered() } else { score };
@@ -319,8 +335,8 @@ impl Trial {
             }
             return self.unconfirmed.map_or(Verdict::NoObjection, Verdict::Unconfirmed);
         }
-        self.wants_probes |= self.compared_for(now) >= VISITORS_AWAITED_FOR
-            && self.visited.values().any(|is_visited| *is_visited);
+        self.wants_probes |=
+            (is_quiet && self.lineup.has_both()) || self.compared_for(now) >= VISITORS_AWAITED_FOR;
         Verdict::Pending
     }
 
