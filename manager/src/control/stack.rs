@@ -172,6 +172,9 @@ impl Handler for RollBackStack {
         let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
         let mut items = items_of(call.state, target.deployment_id);
         let warnings = restoration::prepare(call.state, &mut items, restores_secrets);
+        if to.is_none() && !warnings.is_empty() {
+            restoration::check_effect(call.state, stack, target.number, &items)?;
+        }
         let mut staged = 0;
         let (pieces, items) = stack::pieces(items);
         for items in pieces {

@@ -226,8 +226,8 @@ pub(crate) fn creation(
 }
 
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
-/// A new run of a job takes the newest, and so does `--force` unless a job or an update has failed with it. An
-/// autoscaled service keeps its replicas.
+/// A new run of a one-off job takes the newest. So do `--force` and a changed cron job, unless a job or an update has
+/// failed with it. An autoscaled service keeps its replicas.
 pub(crate) fn pinned(
     state: &State,
     spec: &ServiceSpec,
@@ -281,8 +281,9 @@ pub(crate) fn pinned(
     }
     let mut renewed = pin(None);
     let pairs = renewed.task.container.secrets.iter_mut().zip(&kept.task.container.secrets);
+    let is_one_off = spec.job.is_some() && spec.schedule.is_none();
     for (used, held) in pairs {
-        if spec.job.is_none() && rollback::lacks_doubtful_data(state, held) {
+        if !is_one_off && rollback::lacks_doubtful_data(state, held) {
             used.revision = held.revision;
         }
     }

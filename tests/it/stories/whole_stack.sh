@@ -100,6 +100,19 @@ going_back() {
     shoal svc run-now shop_cron
     has 'has failed with the newer data' shoal stack rollback shop
     is good within shop_web cat /run/secrets/password
+    # Nor does a rollback that changes the cron job.
+    before=$(shoal stack history --format '{{.Version}}' shop | sort -n | tail -1)
+    PASSWORD=good deploy 2
+    MIGRATION=broken PASSWORD=wrong fail 3
+    shoal stack rollback --to "$before" shop
+    shoal svc run-now shop_cron
+
+    # A rollback that would only keep a mistyped password says so.
+    PASSWORD=good deploy 1
+    PASSWORD=mistyped deploy 1
+    refused 'differs only in its secrets' shoal stack rollback shop
+    shoal stack rollback --restore-secrets shop
+    soon is good within shop_web cat /run/secrets/password
 }
 
 canary() {

@@ -3,11 +3,11 @@
 //! Configs belong to their version, and get their old data back. Secrets keep today's unless the user asks otherwise,
 //! because an old password has been replaced for a reason.
 
-use crate::rules::rollback;
+use crate::rules::{Failure, rollback};
 use crate::store::State;
 use shoal_model::ServiceSpec;
 use shoal_model::secret::SecretKind;
-use shoal_model::stack::{Content, Item, SecretData, StackSecret};
+use shoal_model::stack::{Content, DeploymentState, Item, SecretData, Stack, StackSecret};
 use std::collections::BTreeSet;
 
 const WAY_OUT: &str = "`--restore-secrets` brings back that of the earlier version";
@@ -39,6 +39,28 @@ pub(crate) fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bo
         !is_replaced || state.secret_by_name(spec.kind, &spec.name).is_some()
     });
     warnings
+}
+
+/// Refuses a rollback to version `number` whose prepared `items` are what runs already. It would succeed, and mend nothing.
+pub(crate) fn check_effect(
+    state: &State,
+    stack: &Stack,
+    number: u64,
+    items: &[Item],
+) -> Result<(), Failure> {
+    let acts = |content: &&Content| {
+        matches!(content, Content::Service(_) | Content::Secret(_) | Content::Network(_))
+    };
+    let present = state.parts_of(stack.current.deployment_id).map(|part| &part.item.content);
+    let is_same = items.iter().map(|item| &item.content).filter(acts).eq(present.filter(acts));
+    if !is_same || stack.current.state != DeploymentState::Completed {
+        return Ok(());
+    }
+    Err(Failure::precondition(format!(
+        "version {number} of stack `{}` differs only in its secrets, which a rollback keeps: use `--restore-secrets` to \
+         bring back the old ones, or choose a version with `--to`",
+        stack.name
+    )))
 }
 
 /// Gives a secret or config its old data back, if the cluster still has that revision.
