@@ -83,6 +83,27 @@ async fn labels_open_a_route_only_by_force() {
 }
 
 #[tokio::test]
+async fn a_mistyped_volume_and_a_setting_among_the_labels_of_containers_are_warned_of() {
+    let world = with_database(NodeState::Ready).await;
+    let warnings = async |change: fn(&mut ServiceSpec)| {
+        let mut spec = Box::new(database(Labels::new()));
+        change(&mut spec);
+        world.ask(ReviewService { spec, rollback: false }).await.unwrap().concat()
+    };
+    let mistyped = warnings(|spec| {
+        if let MountKind::Volume { name, .. } = &mut spec.task.container.mounts[0].kind {
+            name.pop();
+        }
+    });
+    assert!(mistyped.await.contains("no longer has volume `data` at /data"));
+    let misplaced = warnings(|spec| {
+        spec.task.container.labels.insert("shoal.readiness".to_owned(), "tcp:80".to_owned());
+    });
+    assert!(misplaced.await.contains("`deploy.labels`"));
+    assert_eq!(warnings(|spec| spec.task.container.mounts[0].read_only = true).await, "");
+}
+
+#[tokio::test]
 async fn fencing_is_warned_of_once() {
     let world = World::new();
     let fenced = ServiceSpec { on_partition: Some(OnPartition::Stop), ..spec("db") };

@@ -3,9 +3,10 @@
 use super::spelling;
 use crate::rules::{defaults, platforms};
 use crate::store::State;
+use shoal_model::error::escaped;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::route_defaults::Defaults;
-use shoal_model::spec::{OnPartition, UpdateConfig, UpdateOrder};
+use shoal_model::spec::{Mount, MountKind, OnPartition, UpdateConfig, UpdateOrder};
 use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec, fence};
 use std::collections::BTreeSet;
 
@@ -25,12 +26,17 @@ pub(crate) fn warnings(
     warnings.extend(filled_in_warning(state, spec, before));
     let is_new = |label: &&String| before.is_none_or(|old| !old.labels.contains_key(*label));
     warnings.extend(spec.labels.keys().filter(is_new).filter_map(|label| spelling::warning(label)));
+    let labels = spec.task.container.labels.keys();
+    let is_new =
+        |label: &&String| before.is_none_or(|old| !old.task.container.labels.contains_key(*label));
+    warnings.extend(labels.filter(is_new).filter_map(|label| spelling::misplaced_warning(label)));
     if let Some(stored) = state.service_by_name(&spec.name).filter(|stored| !stored.pending_delete)
     {
         warnings.extend(gained_defaults_warning(state, stored, spec));
         warnings.extend(lost_defaults_warning(state, stored, spec));
         warnings.extend(lost_routes_warning(state, stored, spec));
         warnings.extend(lost_variables_warning(&stored.spec, spec));
+        warnings.extend(other_volume_warnings(&stored.spec, spec));
         warnings.extend(relabelled_warning(state, stored, spec));
     }
     warnings
@@ -69,6 +75,23 @@ fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) ->
         "`{}` now has a writable volume or bind, or a port of the host, so {loss}",
         spec.name
     ))
+}
+
+/// A slip in a volume's name gives a database an empty folder, in which it starts without complaint.
+fn other_volume_warnings(before: &ServiceSpec, spec: &ServiceSpec) -> Vec<String> {
+    let warning = |old: &Mount| {
+        let MountKind::Volume { name, .. } = &old.kind else { return None };
+        let is_replaced = spec.task.container.mounts.iter().any(|new| new.target == old.target);
+        (is_replaced && !name.is_empty() && spec.task.mount_of(name).is_none()).then(|| {
+            format!(
+                "`{}` no longer has volume `{name}` at {}, and starts without that data. The volume stays: if this is \
+                 not meant, roll the change back",
+                spec.name,
+                escaped(&old.target)
+            )
+        })
+    };
+    before.task.container.mounts.iter().filter_map(warning).collect()
 }
 
 /// Docker moves a service to another stack by its label. That matters only in a cluster with users.

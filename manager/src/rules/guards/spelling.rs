@@ -20,6 +20,16 @@ pub(super) fn warning(label: &str) -> Option<String> {
         .then(|| format!("the label `{label}` has no effect; did you mean `{PREFIX}{meant}`?"))
 }
 
+/// Says that a label of the containers names a setting, which is read only from the labels of the service.
+pub(super) fn misplaced_warning(label: &str) -> Option<String> {
+    let name = label.strip_prefix(PREFIX)?;
+    SETTINGS.split(' ').any(|own| own == name).then(|| {
+        format!(
+            "the label `{label}` has no effect on a container: put it under `deploy.labels` in a stack file, or use `--label`"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
