@@ -61,6 +61,9 @@ choice() {
     is staging marks db
     is second shoal volume fetch db mark --prefer newest
 
+    # The last backup is now of data that was rejected.
+    has 'has the data that the restore of' shoal volume restore db --prefer known
+
     # A volume that a restore has made knows where it came from.
     is first shoal volume fetch copy /mark --prefer known
 }

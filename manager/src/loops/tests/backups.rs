@@ -58,3 +58,23 @@ fn a_repository_is_checked_once_a_week_for_all_its_volumes() {
     assert!(checks[0].is_none() && checks[1].is_some(), "{checks:?}");
     assert!(checks[1] == checks[2] && checks[2] != checks[3], "{checks:?}");
 }
+
+#[test]
+fn restored_data_is_backed_up_once_without_waiting_for_the_schedule_but_a_reset_is_not() {
+    for (operation, count) in [("restore", 2), ("reset", 1)] {
+        world(&format!(
+            "service db 1 volume=data
+             wait 1
+             schedule data 86400
+             backup data
+             wait 1
+             {operation} data a
+             wait 290
+             backups 1
+             wait 20
+             backups {count}
+             wait 400
+             backups {count}"
+        ));
+    }
+}

@@ -9,7 +9,7 @@ use crate::rules::{CLOCK_SETBACK_MAX, Pass};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::error::ReportedError;
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};
-use shoal_model::volume::{BackupPolicy, Repository};
+use shoal_model::volume::{BackupPolicy, Repository, Source};
 use shoal_model::{OperationId, Timestamp, Volume, level};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,6 +27,9 @@ const FIRST_WAIT: Duration = Duration::from_secs(3);
 const FIRST_FILLING_MAX: Duration = Duration::from_secs(600);
 /// The disk space that an empty volume can take for its directories.
 const EMPTY_BYTES_MAX: u64 = 64 << 10;
+
+/// Restored data is backed up after this time, in which a wrong restore can be undone without leaving a backup of it.
+const RESTORED_WAIT: Duration = Duration::from_secs(300);
 
 /// The longest that a backup waits for that of another volume of its group, which may hang, before it goes alone.
 const GROUP_GRACE: Duration = Duration::from_secs(300);
@@ -173,7 +176,8 @@ fn begin_if_due(inputs: &Inputs<'_>, volume: &mut Volume, policy: &BackupPolicy,
         failure.at.plus(failure.at.since(backups.handled_until).clamp(RETRY_MIN, RETRY_MAX))
     });
     let first = first_time(inputs, volume, policy);
-    let Some(mut due) = [next, retry, first].into_iter().flatten().min() else { return };
+    let restored = next.and_then(|_| time_after_restore(inputs, volume, policy));
+    let Some(mut due) = [next, retry, first, restored].into_iter().flatten().min() else { return };
     if backed_up_with(inputs.state, volume)
         .iter()
         .any(|other| other.status.backups.wanted.is_some())
@@ -189,6 +193,22 @@ fn begin_if_due(inputs: &Inputs<'_>, volume: &mut Volume, policy: &BackupPolicy,
 
 fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> {
     policy.schedule.as_ref()?.next_after(time)
+}
+
+/// When restored or adopted data is due. Until then, the newest backup holds the data that the user has rejected.
+fn time_after_restore(
+    inputs: &Inputs<'_>,
+    volume: &Volume,
+    policy: &BackupPolicy,
+) -> Option<Timestamp> {
+    let status = &volume.status;
+    let replaced_at = status.history_began_at;
+    let is_untried = status.backups.last_success.as_ref()?.at < replaced_at
+        && status.backups.last_failure.as_ref().is_none_or(|failure| failure.at <= replaced_at);
+    let is_reset = status.last_operation.as_ref().is_some_and(|last| last.source == Source::Empty);
+    let is_due = is_untried && !is_reset && status.operation.is_none();
+    (is_due && settled_at(inputs, volume, policy).is_some())
+        .then(|| replaced_at.plus(RESTORED_WAIT))
 }
 
 /// When the first backup of a declaration is due. A command that turns backups on asks for the first one itself.

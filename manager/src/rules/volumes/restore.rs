@@ -402,6 +402,7 @@ impl<'a> Planner<'a> {
             .map(|doubt| format!("Snapshot {id} {doubt}: only the repository says what it is."));
         let part = Part { member, repository: &self.request.repository, backup: entry.backup };
         let notes = note.into_iter().chain(self.shrinkage_note(entry.backup));
+        let notes = notes.chain(self.replaced_data_note(member, entry));
         let notes = notes.chain(self.namesake_notes(member, entry)).collect();
         Plan { parts: vec![part], left_out, notes }
     }
@@ -432,6 +433,27 @@ impl<'a> Planner<'a> {
             .into_iter()
             .chain(newer.map(|other| note("newer backups of another", other)))
             .collect()
+    }
+
+    /// Warns if the newest backup has the very data that the last restore has replaced.
+    fn replaced_data_note(&self, member: Member<'a>, entry: &Judged<'a>) -> Option<String> {
+        let last =
+            member.volume?.status.last_operation.as_ref().filter(|last| last.error.is_none())?;
+        let Source::Backup { choice, .. } = &last.source else { return None };
+        let restored =
+            choice.snapshot.as_deref().filter(|id| !entry.backup.snapshot.starts_with(id))?;
+        let is_chosen =
+            matches!(self.request.pick, Pick::Snapshot(_)) || self.request.until.is_some();
+        (!is_chosen && entry.at < last.at).then(|| {
+            format!(
+                "WARNING: snapshot {} has the data that the restore of {} has replaced. For the data of that restore, \
+                 run `shoal volume restore {} --snapshot {}`.",
+                short(&entry.backup.snapshot),
+                time(last.at),
+                member.name,
+                short(restored)
+            )
+        })
     }
 
     /// Warns of a backup that the cluster has found to be empty, or to have collapsed.
