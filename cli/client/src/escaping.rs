@@ -27,3 +27,37 @@ pub(crate) fn for_terminal(text: &str) -> String {
     let line = |line: &str| line.split('\t').map(escaped).collect::<Vec<_>>().join("\t");
     text.replace("\r\n", "\n").split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
+
+/// A program's output as it can be quoted: without colours, and with only the first and last states of a line that was redrawn.
+pub(crate) fn plain_output(text: &str) -> String {
+    let shortened = |line: &str| {
+        let shown = line.trim_end_matches('\r');
+        match shown.split_once('\r').zip(shown.rsplit_once('\r')) {
+            // The first state stays, because it begins with the mark of the quotation.
+            Some(((first, _), (_, last))) => format!("{first} … {last}"),
+            None => shown.to_owned(),
+        }
+    };
+    without_colours(text).split('\n').map(shortened).collect::<Vec<_>>().join("\n")
+}
+
+fn without_colours(text: &str) -> String {
+    let mut pieces = text.split("\x1b[");
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |plain, piece| {
+        let rest = piece
+            .trim_start_matches(|letter: char| letter.is_ascii_digit() || ";?".contains(letter));
+        plain + rest.strip_prefix(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(rest)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_output_has_no_colours_and_no_redrawn_lines() {
+        let output = "| \x1b[31mred\x1b[0m\r\n| 10%\r50%\r100%\n";
+        assert_eq!(plain_output(output), "| red\n| 10% … 100%\n");
+    }
+}

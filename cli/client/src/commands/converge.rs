@@ -73,6 +73,7 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
             eprint!("overall progress: {shown}");
         }
         if let Some(text) = failure(service, goal, &progress) {
+            erase();
             return Err(CliError::NotConverged(text));
         }
         Ok(match progress.phase {

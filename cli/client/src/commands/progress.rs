@@ -3,7 +3,7 @@
 use crate::client::Call;
 use crate::commands::draw;
 use crate::error::{CliError, Result};
-use crate::escaping::for_terminal;
+use crate::escaping::{for_terminal, plain_output};
 use crate::render::human::size;
 use futures_util::StreamExt;
 use hyper::StatusCode;
@@ -75,6 +75,8 @@ impl Progress {
 pub(crate) fn unless_error(report: Message) -> Result<Message> {
     match report.error_detail.as_ref().map_or(&report.error, |detail| &detail.message).as_str() {
         "" if report.error_detail.is_none() => Ok(report),
-        message => Err(CliError::daemon(StatusCode::INTERNAL_SERVER_ERROR, message)),
+        message => {
+            Err(CliError::daemon(StatusCode::INTERNAL_SERVER_ERROR, plain_output(message).as_str()))
+        }
     }
 }

@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::commands::explain::{self, Explanation, Paragraph, harmless};
 use crate::commands::logs;
 use crate::error::Result;
+use crate::escaping::plain_output;
 use crate::render::human;
 use futures_util::StreamExt;
 use shoal_model::Timestamp;
@@ -153,6 +154,7 @@ async fn read_log(client: &Client, task: &TaskFailure, log: &mut Vec<u8>) -> Res
 }
 
 fn failure_text(error: &str, log: &str) -> String {
+    let log = plain_output(log);
     let lines = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_MAX));
     let quoted: String =
         lines.map(|line| format!("  | {}\n", human::ellipsis(line, LOG_LINE_CHARS_MAX))).collect();
@@ -186,6 +188,6 @@ mod tests {
         let log = format!("first\n{}{}\n\x1b[2Jlast", "line\n".repeat(8), "x".repeat(9_999));
         let text = failure_text("why", &log);
         assert!(text.starts_with("failed: why; the last lines of its log:\n  | line\n"), "{text}");
-        assert!(text.ends_with("  |  [2Jlast\n") && text.len() < 1_000, "{text}");
+        assert!(text.ends_with("  | last\n") && text.len() < 1_000, "{text}");
     }
 }

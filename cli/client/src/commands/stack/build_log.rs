@@ -1,5 +1,6 @@
 //! The log of one build of a deployment: its end, without the build's secrets.
 
+use crate::escaping::plain_output;
 use shoal_model::release::log_tail;
 use std::cmp::Reverse;
 
@@ -43,7 +44,7 @@ impl BuildLog {
 
     /// The text without secrets and without colours.
     pub(super) fn masked(&self, text: &str) -> String {
-        let plain = without_colours(text);
+        let plain = plain_output(text);
         self.secrets.iter().fold(plain, |text, secret| text.replace(secret, MASK))
     }
 
@@ -55,16 +56,6 @@ impl BuildLog {
     pub(super) fn tail(&self, bytes_max: usize) -> String {
         log_tail(&self.text, bytes_max)
     }
-}
-
-fn without_colours(text: &str) -> String {
-    let mut pieces = text.split("\x1b[");
-    let first = pieces.next().unwrap_or_default().to_owned();
-    pieces.fold(first, |plain, piece| {
-        let rest = piece
-            .trim_start_matches(|letter: char| letter.is_ascii_digit() || ";?".contains(letter));
-        plain + rest.strip_prefix(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(rest)
-    })
 }
 
 #[cfg(test)]
