@@ -174,6 +174,8 @@ kinds! {
     AuditFailing = "audit_failing",
     /// A manager has lately got a new Raft log in place of a damaged one, so its disk may be failing.
     ManagerLogDamaged = "manager_log_damaged",
+    /// A service needs a volume whose data is gone from its node.
+    VolumeDataMissing = "volume_data_missing",
 }
 
 impl ConditionKind {

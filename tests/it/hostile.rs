@@ -67,6 +67,7 @@ fn false_report() -> VolumeReport {
         copy_snapshots: vec![7; 10_000],
         rehearsal: None,
         shortage: None,
+        missing_bind: None,
     }
 }
 

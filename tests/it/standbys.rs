@@ -35,6 +35,11 @@ fn root_a_node_without_room_or_with_a_damaged_image_never_has_an_empty_volume() 
 }
 
 #[test]
+fn root_armed_means_a_readable_copy_and_a_task_that_can_start() {
+    story_without_disks(1, 2, "rotten_copy missing_bind lost_data");
+}
+
+#[test]
 fn root_hostile_snapshots_reach_nothing_and_never_count() {
     story_without_disks(1, 2, "on_btrfs hostile");
 }

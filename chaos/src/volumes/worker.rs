@@ -77,6 +77,7 @@ impl<'a> Worker<'a> {
             copy_snapshots: Vec::new(),
             rehearsal: None,
             shortage: None,
+            missing_bind: None,
         }
     }
 

@@ -47,6 +47,7 @@ pub(crate) struct CheckedReport {
     pub(crate) former: Vec<(u64, Option<String>)>,
     pub(crate) rehearsal: Option<(OperationId, Verdict)>,
     pub(crate) shortage: Option<Shortage>,
+    pub(crate) missing_bind: Option<String>,
 }
 
 /// The latest reports of one node.
@@ -99,6 +100,7 @@ fn checked_report(
         rehearsal,
         shortage,
         copy_epoch,
+        missing_bind,
     } = report;
     let status = &volume.status;
     let is_replaced = copy_epoch.is_some_and(|epoch| epoch < status.history_first_epoch);
@@ -140,6 +142,7 @@ fn checked_report(
         former: own_former.collect(),
         rehearsal,
         shortage,
+        missing_bind: missing_bind.filter(|path| status.binds.contains(path)),
     }
 }
 
@@ -266,6 +269,7 @@ mod tests {
                 copy_snapshots: Vec::new(),
                 rehearsal: None,
                 shortage: None,
+                missing_bind: None,
                 copy_epoch,
             };
             let now = Timestamp::from_unix(Duration::from_secs(1_000));

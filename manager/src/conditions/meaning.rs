@@ -94,6 +94,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::RehearsalFailed, ..) => {
             "This alone does not affect visitors, but nothing proves that the latest backup can be restored."
         }
+        (Kind::VolumeDataMissing, ..) => {
+            "No task can start with this volume. Shoal does not put an empty one in its place."
+        }
         (Kind::VolumeRoomLow, ..) => {
             "If the room runs out, writes to the volume or to its standby copy fail."
         }

@@ -93,6 +93,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::RepositoryDamaged => now("no longer uses a repository with known damage"),
         Kind::CopyLate => when(volume?.policy.copies.is_some(), "has recent standby copies again"),
         Kind::FailoverNotArmed => when(volume?.status.is_failover_armed, "can fail over again"),
+        Kind::VolumeDataMissing => now("no longer lacks data that a service needs"),
         Kind::VolumeRoomLow => now("has enough room again"),
         Kind::VolumeInDoubt => now("is no longer in doubt about its data"),
         Kind::AlertsUndelivered => now("no longer has a receiver that refuses its alerts"),

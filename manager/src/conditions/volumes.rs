@@ -18,7 +18,8 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
         || !volume.status.shortages.is_empty()
         || stamps::warning(inputs.state, volume).is_some();
     let about = inputs.about(Subject::Volume(volume.id), &volume.name, volume.stack());
-    let mut findings = vec![backups::not_backed_up(inputs, &about, volume)];
+    let mut findings =
+        vec![backups::not_backed_up(inputs, &about, volume), missing_data(inputs, &about, volume)];
     // A volume that no task has made yet has nothing to lose.
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;
@@ -34,6 +35,28 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     findings.extend(super::failover::of(inputs, &about, volume, &argument));
     findings.push(low_room(inputs, &about, volume, &command));
     findings
+}
+
+/// Data that no service needs any more has usually been removed on purpose.
+fn missing_data(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Finding> {
+    if !volume.status.is_data_missing || inputs.state.volume_claimants(volume).is_empty() {
+        return None;
+    }
+    let (way_out, verb) = if volume.whole_copies().next().is_some() {
+        ("go on with its standby copy", "failover")
+    } else if volume.status.backups.last_success.is_some() {
+        ("restore its backup", "restore")
+    } else {
+        ("adopt other data, or reset it", "inspect --cluster")
+    };
+    let reason = format!(
+        "the data of volume `{}` is missing on {}; unless its disk is only not mounted, {way_out}",
+        volume.name,
+        inputs.state.place(volume.node_id)
+    );
+    let command = format!("shoal volume {verb} {}", arguments::volume(inputs.state, volume));
+    let finding = about.warning(Kind::VolumeDataMissing, &reason, &command);
+    Some(finding.graded(Severity::Critical, true).after(GRACE))
 }
 
 fn is_node_down(inputs: &Inputs<'_>, volume: &Volume) -> bool {

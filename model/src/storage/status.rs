@@ -71,6 +71,15 @@ pub struct VolumeStatus {
     /// A deployer may have set one of the commands of the volume's backups.
     #[serde(default, with = "Added::<9, 932>")]
     pub has_deployers_commands: bool,
+    /// The holder says that it does not have the data.
+    #[serde(default, with = "Added::<9, 933>")]
+    pub is_data_missing: bool,
+    /// For a volume that fails over by itself: the paths that its tasks bind, and so need on a standby.
+    #[serde(default, with = "Added::<9, 934>")]
+    pub binds: Vec<String>,
+    /// The standbys that lack one of those paths, each with the first such path.
+    #[serde(default, with = "Added::<9, 935>")]
+    pub missing_binds: Vec<(NodeId, String)>,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

@@ -141,6 +141,9 @@ pub struct VolumeReport {
     /// From a node with a standby copy: the epoch in which it was made. 0.1.0 does not record that.
     #[serde(default, with = "Added::<9, 484>")]
     pub copy_epoch: Option<u64>,
+    /// From a node with a standby copy: the first of the paths in the volume's `status.binds` that it lacks.
+    #[serde(default, with = "Added::<9, 936>")]
+    pub missing_bind: Option<String>,
 }
 
 /// The holder's part of a [`VolumeReport`].

@@ -255,6 +255,7 @@ impl Crew {
             copy_snapshots: Vec::new(),
             rehearsal: None,
             shortage: None,
+            missing_bind: None,
         };
         let noted = Noted {
             report,

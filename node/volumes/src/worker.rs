@@ -48,8 +48,11 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     let copied = |order: &VolumeOrder| Some(has_copy(order, own));
     let sent = |order: &VolumeOrder| expects(order, own, Method::VolumeSnapshot).then_some(());
     let rehearsed = |order: &VolumeOrder| order.rehearsal.as_ref().map(|rehearsal| rehearsal.id);
+    let bound =
+        |order: &VolumeOrder| has_copy(order, own).then(|| order.volume.status.binds.clone());
     tokio::join!(
         data,
+        context.follow(bound, |paths| copies::watch_binds(context, paths).boxed()),
         context.follow(rehearsed, |_| rehearser.rehearse(context).boxed()),
         context.follow(sent, |()| receive_snapshots(context, inbox).boxed()),
         context.follow(copied, |has_copy| keep_copy(context, has_copy).boxed()),

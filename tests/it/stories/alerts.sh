@@ -406,6 +406,14 @@ volumes() {
     began writes_set_aside data
     shoal volume acknowledge data
     ended writes_set_aside data
+
+    create lost --mount src=lost,dst=/data busybox sleep 9999
+    soon is true shoal volume inspect --cluster -f '{{.Materialized}}' lost
+    mv "$HOSTS/manager1/data/volumes/lost/_data" moved
+    host restart manager1
+    began volume_data_missing lost
+    docker service rm lost
+    ended volume_data_missing lost
 }
 
 alertmanager() {

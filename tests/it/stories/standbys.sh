@@ -164,6 +164,61 @@ copies_off() {
     host reboot manager1
 }
 
+# A bit flips in a part of the copy that no difference touches.
+rotten_copy() {
+    start
+    in_task sh -c 'mkdir /data/old; yes precious | head -c 3000000 >/data/old/table; echo needle-in-table >>/data/old/table
+        mkfifo /data/pipe; ln -s / /data/root; sync /data/old/table'
+    shoal volume update data --copies 1 --copy-every 500ms --size 32m --failover-within 10m
+    local standby image
+    standby=$(one_line "$(standbys)")
+    copied
+    power_off "$standby"
+    image=$(echo "$(data_root "$standby")"/copies/*/*/btrfs.img)
+    soon is '' losetup --associated "$image"
+    python3 -c 'import mmap, sys
+with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as image:
+    assert image.find(b"needle-in-table") > 0
+    while (at := image.find(b"needle-in-table")) > 0:
+        image[at] ^= 1
+    image.flush()' "$image"
+    host reboot "$standby"
+    soon grep -q 'the standby copy is damaged' "$HOSTS/$standby/daemon.log"
+    soon test ! -e "$image"
+    copied
+}
+
+# Goes on from `rotten_copy`.
+missing_bind() {
+    local standby
+    standby=$(one_line "$(standbys)")
+    mkdir -p own/conf
+    inside "$standby" mount -t tmpfs none "$PWD/own"
+    shoal svc update -d --mount-add "type=bind,src=$PWD/own/conf,dst=/conf,ro" db
+    soon has "its task binds $PWD/own/conf" shoal volume inspect --cluster data
+    is false volume '{{.FailoverArmed}}'
+    inside "$standby" mkdir "$PWD/own/conf"
+    soon is true volume '{{.FailoverArmed}}'
+}
+
+# Goes on from `missing_bind`.
+lost_data() {
+    local old
+    old=$(holder)
+    status() { shoal status || true; }
+    # No failover may begin during the reboot.
+    docker node update --availability pause "$(one_line "$(standbys)")"
+    power_off "$old"
+    rm "$(data_root "$old")/volumes/data/btrfs.img"
+    host reboot "$old"
+    soon has 'has lost the data' shoal volume inspect --cluster data
+    docker node update --availability active "$(one_line "$(standbys)")"
+    soon has 'go on with its standby copy' status
+    shoal volume failover data
+    soon has needle-in-table in_task tail -n 1 /data/old/table
+    soon lacks 'is missing on' status
+}
+
 cut_cable() {
     start
     shoal volume update data --copies 2 --copy-every 500ms --size 128m --failover-within 2m

@@ -136,6 +136,7 @@ impl World {
             former,
             copy_snapshots,
             shortage: None,
+            missing_bind: None,
         }
     }
 

@@ -139,6 +139,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         copy_snapshots: Vec::new(),
         rehearsal: None,
         shortage: None,
+        missing_bind: None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Brings into a volume what its nodes report and what its services declare.
 
 use super::inputs::Inputs;
+use crate::rules::deployment::binds;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
 use crate::rules::volumes::commands::is_declared_by_deployer;
@@ -9,6 +10,7 @@ use crate::rules::volumes::{group, protection};
 use crate::rules::{Pass, preview};
 use shoal_model::volume::{Fate, Step};
 use shoal_model::{NodeId, Volume, level};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A task has run on moved data once it has served for this long. Most programs that can't use their files exit sooner.
@@ -16,6 +18,9 @@ const PROOF: Duration = Duration::from_secs(2);
 
 /// The most entries of former data that is set aside. Older ones stay on their nodes as ordinary volumes.
 const FORMER_KEPT_MAX: usize = 16;
+
+/// The most paths that a standby looks for.
+const BINDS_MAX: usize = 32;
 
 pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     // In the first epoch a node takes any directory of that name for the data, but a restore is to replace that.
@@ -47,6 +52,11 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     volume.status.copies = copies;
     if inputs.state.feature_level() >= level::V0_2 {
         take_shortages(inputs, volume);
+        take_missing_binds(inputs, volume);
+        if volume.is_closed() || inputs.report(volume, volume.node_id).is_some() {
+            volume.status.is_data_missing =
+                volume.status.doubt.is_none() && inputs.is_missing(volume);
+        }
     }
 }
 
@@ -60,6 +70,21 @@ fn take_shortages(inputs: &Inputs<'_>, volume: &mut Volume) {
     let shortages =
         std::iter::once(volume.node_id).chain(standbys).filter_map(shortage_of).collect();
     volume.status.shortages = shortages;
+}
+
+/// Tells the standbys which paths the volume's tasks need, and notes which of them they lack.
+fn take_missing_binds(inputs: &Inputs<'_>, volume: &mut Volume) {
+    let claimants = volume.failover_within().map(|_| inputs.state.volume_claimants(volume));
+    let needed = claimants.into_iter().flatten().flat_map(|(_, task)| binds::sources(&task.spec));
+    volume.status.binds =
+        BTreeSet::from_iter(needed).into_iter().take(BINDS_MAX).cloned().collect();
+    let status = &volume.status;
+    let missing_on = |node_id: NodeId| match inputs.report(volume, node_id) {
+        Some(report) => Some((node_id, report.missing_bind.clone()?)),
+        None => status.missing_binds.iter().find(|(known, _)| *known == node_id).cloned(),
+    };
+    let missing = status.copies.iter().filter_map(|copy| missing_on(copy.node_id));
+    volume.status.missing_binds = missing.filter(|(_, path)| status.binds.contains(path)).collect();
 }
 
 /// Ends the doubt about a recovered record, once the disks agree with it.

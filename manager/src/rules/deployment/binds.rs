@@ -2,7 +2,7 @@
 
 use crate::store::State;
 use shoal_model::control::NeededBind;
-use shoal_model::spec::MountKind;
+use shoal_model::spec::{MountKind, TaskSpec};
 use shoal_model::stack::Item;
 use shoal_model::{NodeId, ServiceMode, ServiceSpec};
 use shoal_scheduler::{constraint, platform_matches};
@@ -18,7 +18,7 @@ const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 pub(crate) fn needed(state: &State, items: &[&Item]) -> Vec<NeededBind> {
     let services = items.iter().filter_map(|item| Some((&item.place, &item.service()?.spec)));
     let binds = services.flat_map(|(place, spec)| {
-        sources(spec).map(move |source| NeededBind {
+        sources(&spec.task).map(move |source| NeededBind {
             place: place.clone(),
             service: spec.name.clone(),
             source: source.clone(),
@@ -29,8 +29,8 @@ pub(crate) fn needed(state: &State, items: &[&Item]) -> Vec<NeededBind> {
 }
 
 /// The sources that must exist. One with a template differs from task to task, and is left out.
-fn sources(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
-    spec.task.container.mounts.iter().filter_map(|mount| {
+pub(crate) fn sources(task: &TaskSpec) -> impl Iterator<Item = &String> {
+    task.container.mounts.iter().filter_map(|mount| {
         let MountKind::Bind { source, .. } = &mount.kind else { return None };
         let is_provided = mount.options.create_source || DOCKER_SOCKETS.contains(&source.as_str());
         (!is_provided && !source.contains("{{")).then_some(source)

@@ -8,7 +8,7 @@ use super::placement::{UnfitNode, check_storage, check_tasks, mates, summary};
 use super::{group, stamps};
 use crate::store::State;
 use shoal_model::cluster::Heartbeats;
-use shoal_model::error::ReportedError;
+use shoal_model::error::{ReportedError, escaped};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, fence};
@@ -80,6 +80,10 @@ pub(crate) enum NoFailover {
         "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
     )]
     CopyTooOld { name: String },
+    #[error("its task binds {path}, so create that path on node `{node}`")]
+    MissingBind { path: String, node: String },
+    #[error("its node has lost the data but still answers, so use `shoal volume failover`")]
+    DataMissing,
 }
 
 impl Failover<'_> {
@@ -205,6 +209,9 @@ pub(crate) fn automatic<'a>(
     }
     let mut due = now;
     if !holder.is_down() {
+        if volume.status.is_data_missing {
+            return Err(NoFailover::DataMissing);
+        }
         check_quorum(state, holder)?;
         due = now.plus(wait);
     }
@@ -255,6 +262,11 @@ fn unattended<'a>(
     for part in &failover.parts {
         check_part(state, part, due)?;
         check_tasks(state, part.volume, node)?;
+        if let Some((_, path)) =
+            part.volume.status.missing_binds.iter().find(|(id, _)| *id == node_id)
+        {
+            return Err(NoFailover::MissingBind { path: escaped(path), node: node.display_name() });
+        }
     }
     Ok(failover)
 }

@@ -25,7 +25,7 @@ pub(super) struct Record {
     /// The copy, and then its parent. After a failover, that may be the only one that two standbys have in common.
     pub(super) snapshots: Vec<String>,
     pub(super) as_of: Moment,
-    /// A difference did not fit, so the next stream has to bring everything.
+    /// A difference did not fit or the copy is damaged, so the next stream has to bring everything.
     pub(super) needs_all: bool,
     /// The volume's epoch when the copy was made. 0.1.0 has not recorded it.
     #[serde(default, with = "Added::<9, 485>")]

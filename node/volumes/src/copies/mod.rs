@@ -8,9 +8,10 @@ mod lane;
 mod member;
 mod moment;
 pub(crate) mod moves;
+mod scrub;
 mod standby;
 mod wire;
 
 pub(crate) use forget::Forgetter;
 pub(crate) use groups::send;
-pub(crate) use standby::{keep, promote, receive};
+pub(crate) use standby::{keep, promote, receive, watch_binds};

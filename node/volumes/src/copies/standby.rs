@@ -2,6 +2,7 @@
 
 use super::copy_store::{CopyStore, Record};
 use super::moment::{Clocks, Moment};
+use super::scrub::{Outcome, Scrub};
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -14,11 +15,20 @@ use shoal_model::volume::Source;
 use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
 use std::convert::Infallible;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::ChildStdin;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// How often a standby looks for the paths that the volume's tasks bind.
+const BINDS_PERIOD: Duration = Duration::from_secs(10);
+
+/// The time between two scrubs of a copy. The first begins with the daemon.
+const SCRUB_PERIOD: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// A scrub rests this many times as long as it reads, and so leaves the disk to the node's tasks.
+const SCRUB_REST_FACTOR: u32 = 19;
 
 /// How long a stream writes to a btrfs data root before its free space is brought up to date.
 const UNSYNCED_MAX: Duration = Duration::from_secs(2);
@@ -26,7 +36,7 @@ const UNSYNCED_MAX: Duration = Duration::from_secs(2);
 /// Any greater age is reported as this one, which every clock can count back.
 const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
-/// Reports the copy that is on the disk. From then on, each stream reports what it has brought.
+/// Reports the copy that is on the disk, and scrubs it now and then. From then on, each stream reports what it has brought.
 pub(crate) async fn keep(ctx: &Context) -> Infallible {
     while let Err(err) = find(ctx).await {
         ctx.report(|report| report.copy_problem = Some(chain(&err)));
@@ -34,7 +44,55 @@ pub(crate) async fn keep(ctx: &Context) -> Infallible {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     ctx.note_looked_at_copy();
-    std::future::pending().await
+    loop {
+        if let Err(err) = scrub(ctx).await {
+            tracing::warn!(
+                volume = ctx.volume().name,
+                err = chain(&err),
+                "failed to scrub a standby copy"
+            );
+        }
+        tokio::time::sleep(SCRUB_PERIOD).await;
+    }
+}
+
+/// Keeps reporting the first of these paths that the node lacks.
+pub(crate) async fn watch_binds(ctx: &Context, paths: Vec<String>) {
+    while !paths.is_empty() {
+        let mut paths = paths.clone().into_iter();
+        let look = move || paths.find(|path| matches!(Path::new(path).try_exists(), Ok(false)));
+        let missing = shoal_spawn::spawn_blocking(look).await.ok().flatten();
+        ctx.report(|report| report.missing_bind = missing);
+        shoal_spawn::beat::pause(BINDS_PERIOD).await;
+    }
+}
+
+/// Reads the whole copy. A damaged one stays until the holder has sent a new one, because it may be all that is left.
+async fn scrub(ctx: &Context) -> Result<()> {
+    let mut scrub = Scrub::default();
+    loop {
+        let began = Instant::now();
+        let outcome = with_copy_store(ctx, |copy_store| {
+            let copy = copy_store.open()?.filter(|(store, _)| !store.is_shared());
+            let Some((store, record)) = copy else { return Ok(Outcome::Ended) };
+            let outcome = scrub.step(&store.path(&record.snapshots[0]));
+            if matches!(outcome, Outcome::Damaged) {
+                copy_store.ask_for_all()?;
+            }
+            Ok(outcome)
+        });
+        match outcome.await? {
+            Outcome::Paused(rest) => scrub = rest,
+            Outcome::Ended => return Ok(()),
+            Outcome::Damaged => {
+                let text = "the standby copy is damaged, and waits for a new one; that node's disk may be failing";
+                tracing::warn!(volume = ctx.volume().name, "{text}");
+                ctx.report(|report| report.copy_problem = Some(text.to_owned()));
+                return Ok(());
+            }
+        }
+        tokio::time::sleep(began.elapsed() * SCRUB_REST_FACTOR).await;
+    }
 }
 
 /// Takes one snapshot from the holder.
@@ -127,8 +185,11 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         }
         unpacked?;
         offered.clone_from(&snapshots);
-        let record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false, epoch };
+        let mut record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false, epoch };
         with_copy_store(ctx, move |copy_store| {
+            // A scrub may have found damage while this difference arrived.
+            record.needs_all =
+                copy_store.record()?.is_some_and(|old| old.needs_all && old.home == record.home);
             copy_store.commit(&store, &record).and_then(|()| copy_store.tidy())
         })
         .await?;

@@ -142,6 +142,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The test restore of volume NAME is no longer failed or overdue.",
     ),
     (
+        Kind::VolumeDataMissing,
+        "The data of volume NAME is missing on its node.",
+        "Volume NAME no longer lacks data that a service needs.",
+    ),
+    (
         Kind::VolumeRoomLow,
         "Volume NAME is running out of room.",
         "Volume NAME is no longer short of room.",

@@ -369,7 +369,8 @@ impl Store {
         Ok(())
     }
 
-    fn path(&self, snapshot: &str) -> PathBuf {
+    /// The directory with the files of a snapshot.
+    pub fn path(&self, snapshot: &str) -> PathBuf {
         self.top.join(self.series).join(snapshot)
     }
 

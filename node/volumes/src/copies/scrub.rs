@@ -1,0 +1,87 @@
+//! Reads all files of a standby copy, so that btrfs compares them with their checksums. Everything here blocks.
+//!
+//! Nobody else reads a copy before a failover, and a difference touches only what has changed. `btrfs scrub` would cover a whole
+//! data root, and `btrfs send` would keep its snapshot from being replaced. So this goes in short steps, each in the snapshot that is
+//! the newest by then.
+
+use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::unistd::{Whence, lseek};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// A step ends after about this time. A stream or a failover may be waiting for it.
+const STEP: Duration = Duration::from_millis(50);
+const PIECE_BYTES: usize = 1 << 20;
+
+/// What is left to read: paths below the snapshot, each with the offset at which its reading goes on.
+pub(super) struct Scrub(Vec<(PathBuf, i64)>);
+
+/// How a step has ended.
+pub(super) enum Outcome {
+    Paused(Scrub),
+    /// All was read, and no damage was found.
+    Ended,
+    Damaged,
+}
+
+impl Default for Scrub {
+    fn default() -> Self {
+        Self(vec![(PathBuf::new(), 0)])
+    }
+}
+
+impl Scrub {
+    /// `snapshot` must not change during the step.
+    pub(super) fn step(mut self, snapshot: &Path) -> Outcome {
+        let began = Instant::now();
+        let mut buffer = vec![0; PIECE_BYTES];
+        while let Some(next) = self.0.pop() {
+            // Other errors mean that the file has ended, or is not in this snapshot any more.
+            let errno =
+                self.read(snapshot, next, &mut buffer).err().and_then(|err| err.raw_os_error());
+            if matches!(errno.map(Errno::from_raw), Some(Errno::EIO | Errno::EUCLEAN)) {
+                return Outcome::Damaged;
+            }
+            if began.elapsed() >= STEP {
+                return Outcome::Paused(self);
+            }
+        }
+        Outcome::Ended
+    }
+
+    /// Lists a directory, or reads one piece of a file.
+    fn read(
+        &mut self,
+        snapshot: &Path,
+        (name, offset): (PathBuf, i64),
+        buffer: &mut [u8],
+    ) -> io::Result<()> {
+        let mut path = snapshot.to_owned();
+        // Since the last step, the holder may have put a link in the place of any directory.
+        for part in &name {
+            path.push(part);
+            if fs::symlink_metadata(&path)?.is_symlink() {
+                return Ok(());
+            }
+        }
+        let kind = fs::metadata(&path)?.file_type();
+        if kind.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                self.0.push((name.join(entry?.file_name()), 0));
+            }
+        } else if kind.is_file() {
+            let mut file = File::open(&path)?;
+            let start = lseek(&file, offset, Whence::SeekData)?;
+            let count = file.read(buffer)? as i64;
+            if count > 0 {
+                self.0.push((name, start + count));
+                // The copy must not push the data of running tasks out of memory.
+                posix_fadvise(&file, start, count, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+            }
+        }
+        Ok(())
+    }
+}
