@@ -55,9 +55,28 @@ END
     docker exec server /busybox sh -c 'echo note >/notes/page'
     docker run --name ended -v $busybox:/busybox:ro app /busybox sh -c 'echo said; echo upper >/file; exit 7' || [ $? = 7 ]
 
+    make_team
+
     mkdir backup && shoal swarm backup --key-file backup/key backup/state
     power_off
     tar -czf "$archive" --sparse --xattrs --xattrs-include='*' backup -C "$HOSTS" manager1/data worker1/data
+}
+
+# What 0.1.0 did not have. Tokens and logins expire, so `read_team` relies on neither.
+make_team() {
+    open_port
+    invite anna --role deployer --stack blog
+    new_token robot --role viewer --stack blog >/dev/null
+    shoal stack allow blog --image app
+    echo note | as anna shoal config create --label com.docker.stack.namespace=blog blog_note -
+    shoal audit send udp://127.0.0.1:514
+}
+
+read_team() {
+    invite anna
+    is blog_note as anna shoal config ls --format '{{.Name}}'
+    has app as anna shoal stack allowances blog
+    has udp://127.0.0.1 shoal audit status
 }
 
 read_archive() {
@@ -97,6 +116,7 @@ read_archive() {
 
     # The objects have got their stacks from the labels that they had at the upgrade, and a later label moves none.
     open_port
+    [[ $archive == */0.1.0/* ]] || read_team
     new_token vera --role viewer --stack shop >/dev/null
     shoal svc update -d --label-add com.docker.stack.namespace=shop yearly
     is 'shop_db shop_web' sorted as vera shoal svc ls --format '{{.Name}}'
