@@ -183,16 +183,21 @@ fn a_good_update_waits_only_until_it_is_known_to_be_good() {
 #[test]
 fn an_update_of_a_site_without_visitors_is_judged_by_probes() {
     let hangs: Program = |_, _| None;
-    let loads_slowly: Program = |_, second| (second >= 20).then_some(0.0);
+    let loads_slowly: Program = |_, second| (second >= 45).then_some(0.0);
+    let warms_up: Program = |_, second| Some(if second < 20 { 1.0 } else { 0.0 });
     for nodes in [1, 3] {
         let quiet = Site { loads: &[], nodes, ..UPDATE };
-        for run in [BROKEN, hangs].into_iter().flat_map(|new| runs(Site { new, ..quiet }, 40)) {
+        for run in [BROKEN, hangs].into_iter().flat_map(|new| runs(Site { new, ..quiet }, 70)) {
             assert!(run.failed < NEVER && run.went_on == NEVER, "{run:?}");
         }
-        for (old, new, seconds) in
-            [(BROKEN, BROKEN, 1), (hangs, hangs, 3), (BROKEN, GOOD, 1), (GOOD, loads_slowly, 25)]
-        {
-            for run in runs(Site { old, new, ..quiet }, 40) {
+        for (old, new, seconds) in [
+            (BROKEN, BROKEN, 1),
+            (hangs, hangs, 3),
+            (BROKEN, GOOD, 1),
+            (GOOD, loads_slowly, 50),
+            (GOOD, warms_up, 25),
+        ] {
+            for run in runs(Site { old, new, ..quiet }, 70) {
                 assert!(run.failed == NEVER && run.went_on.as_secs() <= seconds, "{run:?}");
             }
         }

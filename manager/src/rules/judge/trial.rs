@@ -24,8 +24,10 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 const REQUESTS_FOR_UPDATE: u64 = 10;
 /// If visitors have not brought those requests by then, probes do.
 const VISITORS_AWAITED_FOR: Duration = Duration::from_secs(1);
-/// The same as [`WAIT_MAX`] for a site without visitors, while its probes raise no suspicion.
+/// The same as [`WAIT_MAX`] for a site without visitors.
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Probes alone fail an update only after this long. No visitor suffers meanwhile, and the program may be warming up.
+const UNVISITED_FAILING_MAX: Duration = Duration::from_secs(60);
 /// A canary must have served so many requests of visitors to be promoted.
 pub(crate) const REQUESTS_FOR_PROMOTION: u64 = 50;
 /// So many good probes confirm a promotion that would otherwise rest on one client, one path or one node.
@@ -239,10 +241,6 @@ impl Trial {
         score
     }
 
-    fn is_visited(&self) -> bool {
-        self.visited.values().any(|is_visited| *is_visited)
-    }
-
     fn is_newly_suspected(&self, now: Duration) -> bool {
         self.suspected_since.is_some_and(|since| now < since + URGENT_FOR)
     }
@@ -276,9 +274,7 @@ impl Trial {
         let mut parts = recent.visitor_views(false).into_iter();
         let does_old_serve = is_old_well(tallies.old.visitors())
             || parts.any(|part| part.old.served >= SERVED_MIN && is_old_well(part.old));
-        let has_only_probes =
-            !self.release.is_canary && tallies.new.visitors().sent == 0 && !self.is_visited();
-        (tallies.new.visitors().failed > 0 || has_only_probes)
+        tallies.new.visitors().failed > 0
             && does_old_serve
             && !serves_other_paths(&tallies.new)
             && !(self.is_newly_suspected(now) && has_untried_paths(&tallies))
@@ -292,7 +288,8 @@ impl Trial {
         {
             return true;
         }
-        if self.silent_for(now) < SILENCE_MAX {
+        let is_unvisited = !self.release.is_canary && self.score().visitors.new.sent == 0;
+        if is_unvisited || self.silent_for(now) < SILENCE_MAX {
             return false;
         }
         let mut latest = Evidence::joined(self.recent.last(PROBED_WITHIN, now));
@@ -305,7 +302,26 @@ impl Trial {
             && latest.probe_views(nodes.len() > 1).iter().all(confirms)
     }
 
+    /// Whether the new version has served nobody yet, while the old one answers the latest probes of two nodes.
+    fn serves_nobody(&self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
+        let mut latest = Evidence::joined(self.recent.last(PROBED_WITHIN, now));
+        latest.keep(nodes);
+        let score = self.score();
+        let confirms = |probes: &Versions<Counts>| {
+            probes.new.sent > 0 && probes.old.served > 0 && failed_share(probes.old) < 0.5
+        };
+        score.visitors.new.plus(score.probes.new).served == 0
+            && latest.probe_views(nodes.len() > 1).iter().all(confirms)
+    }
+
     fn assess_update(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> Verdict {
+        if self.serves_nobody(nodes, now) {
+            self.wants_probes = true;
+            if self.compared_for(now) >= UNVISITED_FAILING_MAX {
+                self.failure = Some(self.score_with_unanswered());
+            }
+            return self.failure.map_or(Verdict::Pending, Verdict::Failed);
+        }
         // A node that has not answered yet may be the one that has all the visitors.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
         let score = self.score();
@@ -323,9 +339,15 @@ impl Trial {
         if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
             return Verdict::Pending;
         }
-        let is_in_doubt = self.suspected_since.is_some()
-            || (self.silent_since.is_some() && score.probes.old.served > 0);
-        let wait_max = if is_quiet && !is_in_doubt { QUIET_WAIT_MAX } else { WAIT_MAX };
+        // New tasks begin the count anew, and that must not let a version through which has served nothing so far.
+        let is_unserved = score.probes.old.served > 0 && score.probes.new.served == 0;
+        let wait_max = if is_quiet && is_unserved {
+            UNVISITED_FAILING_MAX
+        } else if is_quiet {
+            QUIET_WAIT_MAX
+        } else {
+            WAIT_MAX
+        };
         if nodes.is_empty() || is_cleared || self.compared_for(now) >= wait_max {
             // The totals also hold what earlier tasks have left unanswered while they were starting.
             let hangs = stalls && self.stall.is_most();
