@@ -55,7 +55,10 @@ fn missing_data(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<F
         inputs.state.place(volume.node_id)
     );
     let command = format!("shoal volume {verb} {}", arguments::volume(inputs.state, volume));
-    let finding = about.warning(Kind::VolumeDataMissing, &reason, &command);
+    let of_copy = volume.status.copies.iter().find_map(|copy| copy.problem.as_deref());
+    let finding = about
+        .warning(Kind::VolumeDataMissing, &reason, &command)
+        .quoting(of_copy.unwrap_or_default());
     Some(finding.graded(Severity::Critical, true).after(GRACE))
 }
 

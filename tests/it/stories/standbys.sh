@@ -182,8 +182,17 @@ with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as image:
     while (at := image.find(b"needle-in-table")) > 0:
         image[at] ^= 1
     image.flush()' "$image"
+    # While the holder can't send a new copy, the damaged one stays, and whoever wants it is warned.
+    docker node update --availability pause "$standby"
+    host unplug "$(holder)"
     host reboot "$standby"
-    soon grep -q 'the standby copy is damaged' "$HOSTS/$standby/daemon.log"
+    soon has 'the standby copy is damaged' problems
+    soon is_down "$(holder)"
+    refused 'has a problem: the standby copy is damaged' shoal volume failover data
+    test -e "$image"
+    host plug "$(holder)"
+    soon is_ready "$(holder)"
+    docker node update --availability active "$standby"
     soon test ! -e "$image"
     copied
 }

@@ -101,6 +101,9 @@ pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<Vec
             volumes::local(as_of),
             volumes::age(age_ms / 1_000)
         );
+        if let Some(problem) = &copy.problem {
+            eprintln!("WARNING: the copy on {} has a problem: {problem}", copy.node);
+        }
     }
     replace(client, &volume, OperationKind::Failover, args).await
 }
