@@ -7,6 +7,7 @@ here=${0%/*}
 
 volume() { shoal volume inspect --cluster -f "$1" data; }
 holder() { volume '{{.Node}}'; }
+status() { shoal status || true; }
 standbys() { volume '{{range .Copies}}{{.Node}} {{end}}'; }
 problems() { volume '{{range .Copies}}{{.Problem}} {{end}}'; }
 as_of() { volume "{{range .Copies}}{{if eq .Node \"$1\"}}{{.AsOf}}{{end}}{{end}}" | grep ^2 | date -f - +%s.%N | grep .; }
@@ -214,7 +215,6 @@ missing_bind() {
 lost_data() {
     local old
     old=$(holder)
-    status() { shoal status || true; }
     # No failover may begin during the reboot.
     docker node update --availability pause "$(one_line "$(standbys)")"
     power_off "$old"
