@@ -1,6 +1,11 @@
-//! Keeps the C library's heap as small as what is in use. The `shoal` binary takes the daemon's large blocks from there.
+//! Keeps the daemon's memory close to what is in use. The `shoal` binary takes large blocks from the C library's heap, and
+//! small ones from mimalloc.
 
 use std::time::Duration;
+
+/// How long an idle thread for blocking work stays. mimalloc keeps up to a MiB for each. tokio gives work to the thread that has
+/// waited longest, so with its 10 s, one job a second would keep ten threads for ever.
+pub(crate) const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(1_200);
 
 /// How long freed memory may stay with the process. Until then it is used again without page faults.
 const TRIM_PERIOD: Duration = Duration::from_secs(10);

@@ -123,6 +123,7 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
         .thread_name("shoal")
+        .thread_keep_alive(crate::heap::THREAD_KEEP_ALIVE)
         .enable_all()
         .build()
         .map_err(|err| DaemonError::Threads { err })?;

@@ -165,6 +165,7 @@ impl BulkRuntime {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("shoal-bulk")
+            .thread_keep_alive(crate::heap::THREAD_KEEP_ALIVE)
             .enable_all()
             .build()?;
         Ok(Self { handle: runtime.handle().clone(), runtime: Mutex::new(Some(runtime)) })
