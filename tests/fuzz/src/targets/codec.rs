@@ -48,6 +48,18 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<shoal_model::volume::feed::ListedBackup>,
     round_trip::<Vec<(shoal_model::TaskId, shoal_model::automation::TaskLoad)>>,
     round_trip::<shoal_model::automation::TaskLoad>,
+    round_trip::<control::RaftRejoinRequest>,
+    round_trip::<shoal_model::access::port::CheckAccessPort>,
+    round_trip::<shoal_model::access::port::PortCheck>,
+    round_trip::<shoal_model::alert::Outbox>,
+    round_trip::<shoal_model::floating::FloatingOrders>,
+    round_trip::<shoal_model::floating::FloatingReport>,
+    round_trip::<shoal_model::ingress_check::IngressCheck>,
+    round_trip::<shoal_model::ingress_check::ProxyCheck>,
+    round_trip::<shoal_model::stack_images::StackLeftovers>,
+    round_trip::<shoal_model::volume::feed::VolumeReports>,
+    round_trip::<shoal_model::volume::restore::FileQuery>,
+    round_trip::<shoal_model::volume::restore::FilePart>,
 ];
 
 fn run(input: &[u8]) {
