@@ -41,7 +41,7 @@ pub(crate) fn plain_output(text: &str) -> String {
     without_colours(text).split('\n').map(shortened).collect::<Vec<_>>().join("\n")
 }
 
-fn without_colours(text: &str) -> String {
+pub(crate) fn without_colours(text: &str) -> String {
     let mut pieces = text.split("\x1b[");
     let first = pieces.next().unwrap_or_default().to_owned();
     pieces.fold(first, |plain, piece| {

@@ -1,6 +1,6 @@
 //! The log of one build of a deployment: its end, without the build's secrets.
 
-use crate::escaping::plain_output;
+use crate::escaping::{plain_output, without_colours};
 use shoal_model::release::log_tail;
 use std::cmp::Reverse;
 
@@ -44,8 +44,9 @@ impl BuildLog {
 
     /// The text without secrets and without colours.
     pub(super) fn masked(&self, text: &str) -> String {
-        let plain = plain_output(text);
-        self.secrets.iter().fold(plain, |text, secret| text.replace(secret, MASK))
+        let plain = without_colours(text);
+        // Carriage returns are rewritten last, because a secret may contain one.
+        plain_output(&self.secrets.iter().fold(plain, |text, secret| text.replace(secret, MASK)))
     }
 
     /// All that is at hand.
@@ -61,6 +62,12 @@ impl BuildLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_with_a_carriage_return_is_masked() {
+        let log = BuildLog { secrets: vec!["ann\r\n1234".to_owned()], text: String::new() };
+        assert_eq!(log.masked("ann\r\n1234\r\n"), format!("{MASK}\n"));
+    }
 
     #[test]
     fn a_log_has_neither_a_secret_nor_a_value_from_one() {
