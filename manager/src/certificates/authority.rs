@@ -28,6 +28,12 @@ pub(super) fn is_final(err: &Error) -> bool {
         && problem.status.is_none_or(|status| status != 429 && status < 500))
 }
 
+/// Whether a simpler request may succeed at once. That is not so if the authority is busy, or has not answered.
+pub(super) fn may_be_due_to_the_request(err: &Error) -> bool {
+    let is_internal = matches!(err, Error::Api(Problem { status: Some(500), .. }));
+    is_internal || is_final(err) || is_gone(err) || matches!(err, Error::Unsupported(_))
+}
+
 /// Whether the object that was asked for does not exist, whoever says so.
 pub(super) fn is_gone(err: &Error) -> bool {
     matches!(err, Error::Api(problem) if matches!(problem.status, Some(404 | 410)))

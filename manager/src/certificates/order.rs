@@ -1,7 +1,7 @@
 //! One attempt at an order (RFC 8555). Each step is stored before the authority learns of it, so that any leader can
 //! take the next one.
 
-use super::authority::{disowns, is_final, is_gone, is_kind, words};
+use super::authority::{disowns, is_final, is_gone, is_kind, may_be_due_to_the_request, words};
 use super::dns::{Place, Proof, RecordError};
 use super::objects::write;
 use super::plan::{self, Setback};
@@ -212,11 +212,9 @@ impl Attempt {
         let placed = match replaced {
             None => account.new_order(&plain()).await,
             // An authority may not support naming the certificate that an order replaces, or may count an order that we
-            // have lost as its replacement.
+            // have lost as its replacement. One that can't find that certificate may answer with an internal error each time.
             Some(id) => match account.new_order(&plain().replaces(id)).await {
-                Err(err) if is_final(&err) || matches!(err, Error::Unsupported(_)) => {
-                    account.new_order(&plain()).await
-                }
+                Err(err) if may_be_due_to_the_request(&err) => account.new_order(&plain()).await,
                 placed => placed,
             },
         };

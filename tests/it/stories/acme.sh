@@ -64,8 +64,10 @@ issued() {
 renewed() {
   shoal cert config --profile brief
   before=$(served shop.example.com)
+  serial shop.example.com >replaced
   shoal cert renew shop.example.com
   soon differs "$before" served shop.example.com
+  serial shop.example.com >>replaced
   # Requests go on until the two-minute certificate has been replaced, and none may fail.
   before=$(served shop.example.com)
   local end=$((SECONDS + 125)) now=$before
@@ -76,7 +78,8 @@ renewed() {
     [ -n "$now" ]
   done
   is 3 orders
-  is 2 grep -c 'is a replacement of' pebble.log
+  # Pebble does not find a certificate again whose serial number is encoded with a leading zero, which is one in 256.
+  [ "$(grep -c 'is a replacement of' pebble.log || true)" = "$(grep -vc '^00' replaced || true)" ]
 }
 
 # An authority tells of a revocation by a window of renewal in the past.
@@ -307,6 +310,12 @@ down() {
   get shop.example.org
   rm refuse
   soon differs "$before" serial shop.example.org
+  before=$(serial shop.example.org)
+  touch amnesia
+  shoal cert renew shop.example.org
+  soon differs "$before" serial shop.example.org
+  is refused cat amnesia
+  rm amnesia
 }
 
 # The leader dies, and returns once another has taken over.

@@ -1,10 +1,11 @@
 """Stands in front of Pebble and makes trouble, and is a DNS hook. Files in the working directory steer it.
 
 `refuse` holds a status, a Retry-After and a part of the path; 403 and 404 come without a problem document.
+While `amnesia` exists, an order that names the certificate which it replaces gets an internal error.
 `hold` holds a part of the path: the next such request
 reaches Pebble, but its answer is lost. Every request's path is appended to `requests`.
 """
-import http.client, http.server, json, os, ssl, time
+import base64, http.client, http.server, json, os, ssl, time
 
 
 def words(name):
@@ -44,6 +45,11 @@ class Front(http.server.BaseHTTPRequestHandler):
                 return self.answer(int(refuse[0]), body=b"<html>")
             problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "not now"}
             return self.answer(int(refuse[0]), [("Retry-After", refuse[1])], json.dumps(problem).encode())
+        if os.path.exists("amnesia") and "order-plz" in self.path:
+            if b'"replaces"' in base64.urlsafe_b64decode(json.loads(body)["payload"] + "=="):
+                with open("amnesia", "w") as file:
+                    print("refused", file=file)
+                return self.answer(500, body=b'{"type": "urn:ietf:params:acme:error:serverInternal"}')
         pebble = http.client.HTTPSConnection("127.0.0.1", 14000, context=ssl._create_unverified_context())
         pebble.request(self.command, self.path, body, dict(self.headers))
         response = pebble.getresponse()
