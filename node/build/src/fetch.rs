@@ -18,11 +18,13 @@ use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_tree::LAYER_FILE_BYTES_MAX;
 use shoal_tree::{Node, Root, check_compressed, is_archive, path_of, remove_tree};
+use std::convert::Infallible;
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::mpsc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use url::{Position, Url};
@@ -265,11 +267,8 @@ async fn git(
             .env("HOME", "/dev/null")
             .env_remove("GIT_ASKPASS");
     }
-    sandbox().confine(command.as_std_mut());
-    // The child is killed when the thread that started it ends, and only the threads of tasks last as long as the daemon.
-    let started = shoal_spawn::spawn(async move { command.spawn() }).await;
-    let mut child = started
-        .unwrap_or_else(|err| Err(err.into()))
+    let (mut child, _parent) = start_confined(command)
+        .await
         .map_err(failed("run `git`: install it on the daemon's machine"))?;
     let (output, errors) =
         tokio::join!(start_of(child.stdout.take()), start_of(child.stderr.take()));
@@ -279,6 +278,21 @@ async fn git(
     } else {
         Err(invalid(format!("`git {}` failed: {:.2000}", args[0], errors?)))
     }
+}
+
+/// Starts a program in the [`sandbox`], from a thread that lasts until the sender is dropped. The kernel kills the program when
+/// that thread ends, and any of tokio's threads may end early.
+async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender<Infallible>)> {
+    sandbox().confine(command.as_std_mut());
+    let (started, starting) = tokio::sync::oneshot::channel();
+    let (parent, dropped) = mpsc::channel();
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::Builder::new().name("shoal-git".to_owned()).spawn(move || {
+        let _context = runtime.enter();
+        drop(started.send(command.spawn()));
+        let Err(mpsc::RecvError) = dropped.recv();
+    })?;
+    Ok((starting.await.map_err(io::Error::other)??, parent))
 }
 
 /// Bounds git, and ends it with the daemon even if it has joined its [`Group`] too late.
@@ -339,4 +353,23 @@ pub(crate) fn holds_archive(file: &Node) -> io::Result<bool> {
         return Ok(true);
     }
     check_compressed(&mut BufReader::new(file.open()?)).map(|()| false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_confined_program_outlives_the_thread_that_asked_for_it() {
+        let mut command = Command::new("cat");
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let runtime = tokio::runtime::Handle::current();
+        let asking = std::thread::spawn(move || runtime.block_on(start_confined(command)));
+        let (mut child, parent) = asking.join().unwrap().unwrap();
+        let mut input = child.stdin.take().unwrap();
+        input.write_u8(7).await.unwrap();
+        assert_eq!(child.stdout.as_mut().unwrap().read_u8().await.unwrap(), 7);
+        drop(parent);
+        assert_eq!(child.wait().await.unwrap().code(), None);
+    }
 }
