@@ -37,6 +37,15 @@ fn mimalloc_bytes_max<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> usize {
     }
 }
 
+/// Returns the calling thread's empty pages to the kernel. By itself, mimalloc looks for them only while that thread is busy.
+pub(crate) fn release_free_pages() {
+    // SAFETY: this is the declaration of mimalloc.h, and any thread may call the function at any time.
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    mi_collect(true);
+}
+
 struct BySize {
     /// The largest block that comes from mimalloc. Set before the first allocation, and never after it.
     mimalloc_bytes_max: AtomicUsize,

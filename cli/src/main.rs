@@ -26,6 +26,7 @@ const SERVER: Server = Server {
 };
 
 fn main() -> ExitCode {
+    shoal_spawn::runtime::release_memory_with(allocator::release_free_pages);
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
         None => daemon::run_if_invoked(SERVE_PAGE)

@@ -17,6 +17,7 @@
 )]
 
 pub mod beat;
+pub mod runtime;
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -79,8 +80,6 @@ where
 
 /// Awaits `future`, but polls it on threads where it may block. It can then compute for long between two waits without
 /// holding up other tasks. It occupies no thread while it waits.
-///
-/// These threads end when they are idle, so the future must not start a process that dies with its parent thread.
 ///
 /// # Panics
 /// Outside of a runtime, or if the future does.

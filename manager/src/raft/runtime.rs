@@ -49,8 +49,7 @@ impl RaftRuntime {
     pub fn start(set_priority: SetPriority) -> Result<Self, StartError> {
         const NAME: &str = "shoal-raft";
         let fail = |err| StartError::Thread { name: NAME, err };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
+        let runtime = shoal_spawn::runtime::current_thread()
             .on_thread_start(move || leave_realtime(set_priority))
             .build()
             .map_err(fail)?;

@@ -3,10 +3,6 @@
 
 use std::time::Duration;
 
-/// How long an idle thread for blocking work stays. mimalloc keeps up to a MiB for each. tokio gives work to the thread that has
-/// waited longest, so with its 10 s, one job a second would keep ten threads for ever.
-pub(crate) const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(1_200);
-
 /// How long freed memory may stay with the process. Until then it is used again without page faults.
 const TRIM_PERIOD: Duration = Duration::from_secs(10);
 /// A block of this size gets a mapping of its own, which ends with it. Buffers for layers and volumes are smaller.

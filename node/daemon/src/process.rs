@@ -120,11 +120,9 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     roots::check_format(&config.options.engine.data_root)?;
     shoal_spawn::beat::start();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let runtime = shoal_spawn::runtime::multi_thread()
         .worker_threads(WORKER_THREADS)
         .thread_name("shoal")
-        .thread_keep_alive(crate::heap::THREAD_KEEP_ALIVE)
-        .enable_all()
         .build()
         .map_err(|err| DaemonError::Threads { err })?;
     let pidfile = config.options.pidfile.as_deref().map(|path| {

@@ -34,12 +34,12 @@ impl Arbiters {
         std::thread::Builder::new().name("engine-system".to_owned()).spawn(move || {
             let runner = System::new();
             let arbiters = runner.block_on(async {
-                let containers = (0..CONTAINER_ARBITERS).map(|_| Arbiter::new().handle());
-                Self {
+                let containers = (0..CONTAINER_ARBITERS).map(|_| start_arbiter());
+                Ok(Self {
                     system: System::current(),
-                    shared: Arbiter::new().handle(),
-                    containers: containers.collect(),
-                }
+                    shared: start_arbiter()?,
+                    containers: containers.collect::<std::io::Result<_>>()?,
+                })
             });
             if sender.send(arbiters).is_ok()
                 && let Err(err) = runner.run()
@@ -47,7 +47,7 @@ impl Arbiters {
                 tracing::error!(%err, "the actor system ended with an error");
             }
         })?;
-        receiver.recv().map_err(|_| std::io::Error::other("the actor system did not start"))
+        receiver.recv().map_err(|_| std::io::Error::other("the actor system did not start"))?
     }
 
     /// Starts an actor that there is one of.
@@ -70,6 +70,10 @@ impl Arbiters {
     pub(crate) fn stop(&self) {
         self.system.stop();
     }
+}
+
+fn start_arbiter() -> std::io::Result<ArbiterHandle> {
+    Ok(Arbiter::try_with_tokio_rt(|| shoal_spawn::runtime::current_thread().build())?.handle())
 }
 
 /// Ends the process when its owner is dropped by a panic.

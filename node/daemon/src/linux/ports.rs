@@ -162,11 +162,9 @@ struct BulkRuntime {
 
 impl BulkRuntime {
     fn start() -> std::io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
+        let runtime = shoal_spawn::runtime::multi_thread()
             .worker_threads(1)
             .thread_name("shoal-bulk")
-            .thread_keep_alive(crate::heap::THREAD_KEEP_ALIVE)
-            .enable_all()
             .build()?;
         Ok(Self { handle: runtime.handle().clone(), runtime: Mutex::new(Some(runtime)) })
     }

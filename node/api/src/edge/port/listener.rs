@@ -68,7 +68,7 @@ impl Listener {
         let releasing = released.clone().drop_guard();
         let (started, outcome) = std::sync::mpsc::sync_channel(1);
         std::thread::Builder::new().name("shoal-access".to_owned()).spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let runtime = shoal_spawn::runtime::current_thread().build();
             let prepared = runtime.and_then(|runtime| {
                 let socket = runtime.block_on(async { TcpListener::from_std(socket) })?;
                 Ok((runtime, socket))

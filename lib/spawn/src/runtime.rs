@@ -1,0 +1,47 @@
+//! Builders for the daemon's runtimes, whose idle threads keep little memory.
+//!
+//! The daemon's allocator has pages for each thread, and only that thread can give them back.
+
+use std::cell::Cell;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+use tokio::runtime::Builder;
+
+/// How long an idle thread for blocking work stays. tokio gives work to the thread that has waited longest, so with its 10 s,
+/// one job a second would keep ten threads for ever.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(1_200);
+
+/// The least time between two releases of one thread.
+const RELEASE_PERIOD: Duration = Duration::from_secs(5);
+
+static RELEASE: OnceLock<fn()> = OnceLock::new();
+
+/// Names the function that returns the calling thread's free memory. Only the first call counts.
+pub fn release_memory_with(release: fn()) {
+    RELEASE.get_or_init(|| release);
+}
+
+/// A runtime with timers and I/O that runs on the thread which drives it.
+pub fn current_thread() -> Builder {
+    configured(Builder::new_current_thread())
+}
+
+/// A runtime with timers, I/O and threads of its own.
+pub fn multi_thread() -> Builder {
+    configured(Builder::new_multi_thread())
+}
+
+fn configured(mut builder: Builder) -> Builder {
+    builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).on_thread_park(release_if_due);
+    builder
+}
+
+fn release_if_due() {
+    thread_local!(static RELEASED_AT: Cell<Instant> = Cell::new(Instant::now()));
+    if let Some(release) = RELEASE.get()
+        && RELEASED_AT.get().elapsed() >= RELEASE_PERIOD
+    {
+        release();
+        RELEASED_AT.set(Instant::now());
+    }
+}
