@@ -68,6 +68,7 @@ fn false_report() -> VolumeReport {
         rehearsal: None,
         shortage: None,
         missing_bind: None,
+        is_copy_damaged: false,
     }
 }
 

@@ -78,6 +78,7 @@ impl<'a> Worker<'a> {
             rehearsal: None,
             shortage: None,
             missing_bind: None,
+            is_copy_damaged: false,
         }
     }
 

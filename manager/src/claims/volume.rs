@@ -48,6 +48,7 @@ pub(crate) struct CheckedReport {
     pub(crate) rehearsal: Option<(OperationId, Verdict)>,
     pub(crate) shortage: Option<Shortage>,
     pub(crate) missing_bind: Option<String>,
+    pub(crate) is_copy_damaged: bool,
 }
 
 /// The latest reports of one node.
@@ -101,6 +102,7 @@ fn checked_report(
         shortage,
         copy_epoch,
         missing_bind,
+        is_copy_damaged,
     } = report;
     let status = &volume.status;
     let is_replaced = copy_epoch.is_some_and(|epoch| epoch < status.history_first_epoch);
@@ -112,7 +114,7 @@ fn checked_report(
         StandbyCopy {
             node_id: sender,
             as_of,
-            problem: copy_problem.as_deref().map(text),
+            problem: standby_problem(copy_problem.as_deref(), is_copy_damaged),
             snapshots: snapshots.collect(),
         }
     });
@@ -143,6 +145,18 @@ fn checked_report(
         rehearsal,
         shortage,
         missing_bind: missing_bind.filter(|path| status.binds.contains(path)),
+        is_copy_damaged,
+    }
+}
+
+/// Damage comes first, and is not hidden by whatever keeps a new copy from arriving.
+fn standby_problem(reported: Option<&str>, is_damaged: bool) -> Option<String> {
+    let damage =
+        "the standby copy is damaged, and waits for a new one; that node's disk may be failing";
+    match (is_damaged, reported) {
+        (false, _) => reported.map(text),
+        (true, None) => Some(damage.to_owned()),
+        (true, Some(reported)) => Some(text(&format!("{damage}; {reported}"))),
     }
 }
 
@@ -270,6 +284,7 @@ mod tests {
                 rehearsal: None,
                 shortage: None,
                 missing_bind: None,
+                is_copy_damaged: false,
                 copy_epoch,
             };
             let now = Timestamp::from_unix(Duration::from_secs(1_000));

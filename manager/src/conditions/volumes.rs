@@ -83,7 +83,8 @@ fn late_copies(
     let policy = volume.policy.copies.as_ref()?;
     let status = &volume.status;
     let age_max = policy.every.saturating_mul(COPY_PERIODS_MAX).max(COPY_AGE_MIN);
-    let recent = volume.whole_copies().filter(|(_, at)| inputs.now.since(*at) <= age_max).count();
+    let sound = volume.whole_copies().filter(|(id, _)| !status.damaged_copies.contains(id));
+    let recent = sound.filter(|(_, at)| inputs.now.since(*at) <= age_max).count();
     if recent >= usize::from(policy.count) {
         return None;
     }

@@ -143,7 +143,7 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     let lost = bound.filter(|volume| state.ready_node(volume.node_id).is_none());
     let notes = lost.filter_map(|volume| {
         let reachable = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
-        let (node_id, as_of) = reachable.max_by_key(|(_, as_of)| *as_of)?;
+        let (node_id, as_of) = reachable.max_by_key(|(id, _)| volume.copy_rank(*id))?;
         let node = state.node_name(node_id);
         let age = now.since(as_of);
         let obstacle =

@@ -148,7 +148,7 @@ fn what_is_left(state: &State, volume: &Volume, failover_to: Option<NodeId>) -> 
     LostVolume {
         name: volume.name.clone(),
         copy: copies
-            .max_by_key(|(_, as_of)| *as_of)
+            .max_by_key(|(id, _)| volume.copy_rank(*id))
             .map(|(id, as_of)| (state.node_name(id), as_of)),
         failover_to: failover_to.map(|id| state.node_name(id)),
         backup_at: backup_as_of(state, volume),

@@ -284,9 +284,8 @@ fn choose_target(
     let copy_on =
         |node: &Node| volume.whole_copies().find(|(id, _)| *id == node.id).map(|(_, as_of)| as_of);
     let is_holder_lost = state.ready_node(volume.node_id).is_none();
-    let check_whole = |node: &Node| {
-        failover::check_whole(state, &failover::plan(state, volume, node, is_holder_lost))
-    };
+    let plan = |node: &Node| failover::plan(state, volume, node, is_holder_lost);
+    let check_whole = |node: &Node| failover::check_whole(state, &plan(node));
     let check = |node: &Node| -> Result<(), ReplaceError> {
         let name = || node.display_name();
         state.ready_node(node.id).ok_or_else(|| UnfitNode::Silent { node: name() })?;
@@ -334,16 +333,18 @@ fn choose_target(
     });
     let nodes: Vec<&Node> = nodes.collect();
     let best = nodes.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
-        let youth = copy_on(node).filter(|_| request.source == Source::Copy);
+        let copy_rank = volume.copy_rank(node.id).filter(|_| request.source == Source::Copy);
         let is_whole = request.source == Source::Copy && check_whole(node).is_ok();
+        let is_sound = request.source == Source::Copy && plan(node).damaged().is_none();
         let lacks_programs = lacks_programs(volume, &request.source, node);
         let can_get_data = !(lacks_programs && matches!(request.source, Source::Backup { .. }));
         let fit = (
             can_get_data,
             is_whole,
+            is_sound,
             check_tasks(state, volume, node).is_ok(),
             company(companions, node.id),
-            youth,
+            copy_rank,
         );
         (Reverse(fit), lacks_programs, rank(state, companions, node))
     });

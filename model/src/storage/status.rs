@@ -80,6 +80,9 @@ pub struct VolumeStatus {
     /// The standbys that lack one of those paths, each with the first such path.
     #[serde(default, with = "Added::<9, 935>")]
     pub missing_binds: Vec<(NodeId, String)>,
+    /// The standbys that can't read all of their copy.
+    #[serde(default, with = "Added::<9, 937>")]
+    pub damaged_copies: Vec<NodeId>,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

@@ -144,6 +144,9 @@ pub struct VolumeReport {
     /// From a node with a standby copy: the first of the paths in the volume's `status.binds` that it lacks.
     #[serde(default, with = "Added::<9, 936>")]
     pub missing_bind: Option<String>,
+    /// From a node with a standby copy: a part of it can't be read.
+    #[serde(default, with = "Added::<9, 938>")]
+    pub is_copy_damaged: bool,
 }
 
 /// The holder's part of a [`VolumeReport`].

@@ -235,6 +235,13 @@ impl Volume {
         self.status.copies.iter().filter_map(|copy| Some((copy.node_id, copy.as_of?)))
     }
 
+    /// Orders the whole copies for a failover. The greatest is the best: any sound copy beats a damaged one, and then the
+    /// newer wins.
+    pub fn copy_rank(&self, node_id: NodeId) -> Option<(bool, Timestamp)> {
+        let is_sound = !self.status.damaged_copies.contains(&node_id);
+        Some((is_sound, self.whole_copy_on(node_id)?.as_of?))
+    }
+
     /// The copy on this node, if it is whole.
     pub fn whole_copy_on(&self, node_id: NodeId) -> Option<&status::StandbyCopy> {
         self.status.copies.iter().find(|copy| copy.node_id == node_id && copy.as_of.is_some())

@@ -81,6 +81,7 @@ impl Context {
     pub fn report_copy(&self, moment: Option<Instant>, epoch: Option<u64>, snapshots: Vec<u128>) {
         self.note(|noted| {
             noted.copied_at = moment;
+            noted.report.is_copy_damaged &= moment.is_some();
             noted.report.copy_epoch = epoch;
             noted.report.copy_snapshots = snapshots;
             noted.is_copy_unknown = false;

@@ -256,6 +256,7 @@ impl Crew {
             rehearsal: None,
             shortage: None,
             missing_bind: None,
+            is_copy_damaged: false,
         };
         let noted = Noted {
             report,

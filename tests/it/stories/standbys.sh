@@ -189,13 +189,16 @@ with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as image:
     host reboot "$standby"
     soon has 'the standby copy is damaged' problems
     soon is_down "$(holder)"
+    docker node update --availability active "$standby"
+    soon has "on node \`$standby\` is damaged" shoal volume inspect --cluster data
+    is false volume '{{.FailoverArmed}}'
     refused 'has a problem: the standby copy is damaged' shoal volume failover data
     test -e "$image"
     host plug "$(holder)"
     soon is_ready "$(holder)"
-    docker node update --availability active "$standby"
     soon test ! -e "$image"
     copied
+    soon is true volume '{{.FailoverArmed}}'
 }
 
 # Goes on from `rotten_copy`.

@@ -137,6 +137,7 @@ impl World {
             copy_snapshots,
             shortage: None,
             missing_bind: None,
+            is_copy_damaged: false,
         }
     }
 

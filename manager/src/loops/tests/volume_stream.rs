@@ -140,6 +140,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         rehearsal: None,
         shortage: None,
         missing_bind: None,
+        is_copy_damaged: false,
     }
 }
 

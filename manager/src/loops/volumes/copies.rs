@@ -104,7 +104,9 @@ fn choose(
         volume.status.copies.iter().cloned().partition(|copy| is_good(inputs, volume, copy, pass));
     let meeting = meeting_nodes(inputs, volume, &good);
     // A copy on another node makes way for one that the whole group can fail over to.
-    good.sort_by_key(|copy| (!meeting.contains(&copy.node_id), Reverse(copy.as_of)));
+    good.sort_by_key(|copy| {
+        (!meeting.contains(&copy.node_id), Reverse(volume.copy_rank(copy.node_id)))
+    });
     let in_place = good.iter().filter(|copy| meeting.contains(&copy.node_id)).count();
     if !meeting.is_empty() {
         let kept = in_place + count.saturating_sub(meeting.len());
@@ -141,10 +143,10 @@ fn choose(
             lack = Err(CopiesProblem::TooFewNodes { found: good.len(), count, why });
         }
     }
-    good.sort_by_key(|copy| Reverse(copy.as_of));
+    good.sort_by_key(|copy| Reverse(volume.copy_rank(copy.node_id)));
     good.truncate(count);
     poor.retain(|copy| copy.as_of.is_some());
-    poor.sort_by_key(|copy| Reverse(copy.as_of));
+    poor.sort_by_key(|copy| Reverse(volume.copy_rank(copy.node_id)));
     poor.truncate(count - good.iter().filter(|copy| copy.as_of.is_some()).count());
     good.append(&mut poor);
     good.sort_by_key(|copy| copy.node_id);

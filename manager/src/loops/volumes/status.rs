@@ -52,6 +52,7 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     volume.status.copies = copies;
     if inputs.state.feature_level() >= level::V0_2 {
         take_shortages(inputs, volume);
+        take_damaged_copies(inputs, volume);
         take_missing_binds(inputs, volume);
         if volume.is_closed() || inputs.report(volume, volume.node_id).is_some() {
             volume.status.is_data_missing =
@@ -70,6 +71,16 @@ fn take_shortages(inputs: &Inputs<'_>, volume: &mut Volume) {
     let shortages =
         std::iter::once(volume.node_id).chain(standbys).filter_map(shortage_of).collect();
     volume.status.shortages = shortages;
+}
+
+/// As with shortages, a node that has not reported to this leader keeps its last word.
+fn take_damaged_copies(inputs: &Inputs<'_>, volume: &mut Volume) {
+    let is_damaged = |node_id: &NodeId| match inputs.report(volume, *node_id) {
+        Some(report) => report.is_copy_damaged,
+        None => volume.status.damaged_copies.contains(node_id),
+    };
+    let standbys = volume.whole_copies().map(|(node_id, _)| node_id);
+    volume.status.damaged_copies = standbys.filter(is_damaged).collect();
 }
 
 /// Tells the standbys which paths the volume's tasks need, and notes which of them they lack.

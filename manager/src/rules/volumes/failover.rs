@@ -80,6 +80,8 @@ pub(crate) enum NoFailover {
         "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
     )]
     CopyTooOld { name: String },
+    #[error("the copy of `{name}` on node `{node}` is damaged")]
+    CopyDamaged { name: String, node: String },
     #[error("its task binds {path}, so create that path on node `{node}`")]
     MissingBind { path: String, node: String },
     #[error("its node has lost the data but still answers, so use `shoal volume failover`")]
@@ -93,6 +95,14 @@ impl Failover<'_> {
             snapshot: part.snapshot,
             ..operation(id, part.source.clone(), self.target, now)
         }
+    }
+
+    /// The first volume that would go on with a damaged copy.
+    pub(crate) fn damaged(&self) -> Option<&Volume> {
+        let copied = self.parts.iter().filter(|part| part.source == Source::Copy);
+        copied
+            .map(|part| part.volume)
+            .find(|volume| volume.status.damaged_copies.contains(&self.target))
     }
 
     /// The time of its oldest copy.
@@ -259,6 +269,12 @@ fn unattended<'a>(
     let node = state.ready_node(node_id).ok_or_else(silent)?;
     let failover = plan(state, volume, node, true);
     check_whole(state, &failover)?;
+    if let Some(damaged) = failover.damaged() {
+        return Err(NoFailover::CopyDamaged {
+            name: damaged.name.clone(),
+            node: node.display_name(),
+        });
+    }
     for part in &failover.parts {
         check_part(state, part, due)?;
         check_tasks(state, part.volume, node)?;

@@ -146,6 +146,17 @@ fn a_failover_takes_the_newest_copy() {
 }
 
 #[test]
+fn an_automatic_failover_takes_no_damaged_copy() {
+    let mut data = armed(60, &[(2, 1), (3, 9)]);
+    data.status.damaged_copies.push(node(2));
+    assert!(data.copy_rank(node(3)) > data.copy_rank(node(2)));
+    assert_eq!(automatic(&in_use(&data), &data, NOW).unwrap().target, node(3));
+    data.status.damaged_copies.push(node(3));
+    let refusal = automatic(&in_use(&data), &data, NOW).map(drop).unwrap_err().to_string();
+    assert!(refusal.contains("is damaged"), "{refusal}");
+}
+
+#[test]
 fn a_copy_may_be_as_old_as_its_limit_when_the_fence_ends() {
     let verdict = |age_s| {
         let data = armed(60, &[(2, age_s), (3, age_s)]);

@@ -30,6 +30,9 @@ pub(super) struct Record {
     /// The volume's epoch when the copy was made. 0.1.0 has not recorded it.
     #[serde(default, with = "Added::<9, 485>")]
     pub(super) epoch: Option<u64>,
+    /// A scrub could not read all of the store. The next one may take hours to get there again.
+    #[serde(default, with = "Added::<9, 939>")]
+    pub(super) is_damaged: bool,
 }
 
 /// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be running.
@@ -120,6 +123,10 @@ impl CopyStore {
 
     pub(super) fn ask_for_all(&self) -> Result<()> {
         self.record()?.map_or(Ok(()), |record| self.write(&Record { needs_all: true, ..record }))
+    }
+
+    pub(super) fn mark_damaged(&self, record: Record) -> Result<()> {
+        self.write(&Record { needs_all: true, is_damaged: true, ..record })
     }
 
     /// Frees the space of all that is not the copy.

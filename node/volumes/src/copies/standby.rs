@@ -72,12 +72,15 @@ async fn scrub(ctx: &Context) -> Result<()> {
     let mut scrub = Scrub::default();
     loop {
         let began = Instant::now();
-        let outcome = with_copy_store(ctx, |copy_store| {
+        let reporter = ctx.clone();
+        let outcome = with_copy_store(ctx, move |copy_store| {
             let copy = copy_store.open()?.filter(|(store, _)| !store.is_shared());
             let Some((store, record)) = copy else { return Ok(Outcome::Ended) };
             let outcome = scrub.step(&store.path(&record.snapshots[0]));
             if matches!(outcome, Outcome::Damaged) {
-                copy_store.ask_for_all()?;
+                // The leader must learn of it even if this disk takes no more writes.
+                reporter.report(|report| report.is_copy_damaged = true);
+                copy_store.mark_damaged(record)?;
             }
             Ok(outcome)
         });
@@ -85,9 +88,7 @@ async fn scrub(ctx: &Context) -> Result<()> {
             Outcome::Paused(rest) => scrub = rest,
             Outcome::Ended => return Ok(()),
             Outcome::Damaged => {
-                let text = "the standby copy is damaged, and waits for a new one; that node's disk may be failing";
-                tracing::warn!(volume = ctx.volume().name, "{text}");
-                ctx.report(|report| report.copy_problem = Some(text.to_owned()));
+                tracing::warn!(volume = ctx.volume().name, "the standby copy is damaged");
                 return Ok(());
             }
         }
@@ -139,6 +140,7 @@ async fn find(ctx: &Context) -> Result<()> {
     // With the lock held, this can't overwrite what a stream reports after its own look at the copy store.
     with_copy_store(ctx, move |copy_store| {
         if let Some((_, record)) = copy_store.open()? {
+            reporter.report(|report| report.is_copy_damaged = record.is_damaged);
             report(&reporter, &record.as_of, record.epoch, &record.snapshots);
             reporter.report(|report| report.copy_problem = None);
         }
@@ -185,12 +187,18 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         }
         unpacked?;
         offered.clone_from(&snapshots);
-        let mut record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false, epoch };
+        let (as_of, reporter) = (as_of.clone(), ctx.clone());
         with_copy_store(ctx, move |copy_store| {
             // A scrub may have found damage while this difference arrived.
-            record.needs_all =
-                copy_store.record()?.is_some_and(|old| old.needs_all && old.home == record.home);
-            copy_store.commit(&store, &record).and_then(|()| copy_store.tidy())
+            let old = copy_store.record()?.filter(|old| old.home == home);
+            let (needs_all, is_damaged) =
+                old.as_ref().map(|old| (old.needs_all, old.is_damaged)).unwrap_or_default();
+            let record = Record { home, snapshots, as_of, needs_all, epoch, is_damaged };
+            copy_store.commit(&store, &record)?;
+            if old.is_none() {
+                reporter.report(|report| report.is_copy_damaged = false);
+            }
+            copy_store.tidy()
         })
         .await?;
     }
