@@ -425,6 +425,10 @@ fn check_with_compiler() -> Result<()> {
     // Not with the profile `test`, which makes clippy see programs only as tests.
     run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
+    // rustdoc needs every crate checked. With the variables that `cargo clippy` sets, cargo takes what that has just made.
+    let sysroot = commands::output(Command::new("rustc").args(["--print", "sysroot"]))?;
+    doc.env("RUSTC_WORKSPACE_WRAPPER", Path::new(sysroot.trim()).join("bin/clippy-driver"));
+    doc.env("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
     run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
