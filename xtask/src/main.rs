@@ -451,7 +451,7 @@ fn shell_scripts() -> Result<()> {
     };
     let mut find = Command::new("find");
     find.args([".", "(", "-name", "target", "-o", "-name", "node_modules", ")", "-prune", "-o"]);
-    find.args(["(", "-name", "*.sh", "-o", "-path", "./.ci/run", "-o"]);
+    find.args(["(", "-name", "*.sh", "-o", "-path", "./.ci/*", "-o"]);
     find.args(["-path", "./packaging/debian/p*", ")", "-exec"]).arg(program).args(["{}", "+"]);
     run(find.current_dir(root()))
 }
