@@ -3,6 +3,7 @@
 use super::backups::{self, Protected};
 use super::inputs::{About, Finding, GRACE, Inputs};
 use crate::rules::arguments;
+use crate::rules::volumes::failover::sound_copies;
 use crate::rules::volumes::stamps;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
@@ -83,8 +84,7 @@ fn late_copies(
     let policy = volume.policy.copies.as_ref()?;
     let status = &volume.status;
     let age_max = policy.every.saturating_mul(COPY_PERIODS_MAX).max(COPY_AGE_MIN);
-    let sound = volume.whole_copies().filter(|(id, _)| !status.damaged_copies.contains(id));
-    let recent = sound.filter(|(_, at)| inputs.now.since(*at) <= age_max).count();
+    let recent = sound_copies(volume).filter(|(_, at)| inputs.now.since(*at) <= age_max).count();
     if recent >= usize::from(policy.count) {
         return None;
     }

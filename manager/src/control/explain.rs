@@ -153,7 +153,11 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
             .unwrap_or_default();
         let name = &volume.name;
         let age = human_duration(age).to_lowercase();
-        Some(format!("; the best copy of `{name}`, on node `{node}`, is {age} old{automatic}"))
+        let damage =
+            if volume.status.damaged_copies.contains(&node_id) { " and damaged" } else { "" };
+        Some(format!(
+            "; the best copy of `{name}`, on node `{node}`, is {age} old{damage}{automatic}"
+        ))
     });
     notes.collect()
 }

@@ -144,7 +144,7 @@ fn move_volumes(
 }
 
 fn what_is_left(state: &State, volume: &Volume, failover_to: Option<NodeId>) -> LostVolume {
-    let copies = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
+    let copies = failover::sound_copies(volume).filter(|(id, _)| state.ready_node(*id).is_some());
     LostVolume {
         name: volume.name.clone(),
         copy: copies

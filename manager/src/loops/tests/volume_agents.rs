@@ -30,6 +30,8 @@ pub(super) struct VolumeAgents {
     pub(super) slow: BTreeSet<NodeId>,
     /// Hosts whose backups and staging fail.
     pub(super) broken: BTreeSet<NodeId>,
+    /// Hosts that have found damage in their copies.
+    pub(super) damaged: BTreeSet<NodeId>,
     /// Volumes whose copies don't advance.
     pub(super) stalled: BTreeSet<VolumeId>,
     /// The time of the copy that each volume's last failover has staged.
@@ -137,7 +139,7 @@ impl World {
             copy_snapshots,
             shortage: None,
             missing_bind: None,
-            is_copy_damaged: false,
+            is_copy_damaged: self.volume_agents.damaged.contains(&node_id),
         }
     }
 

@@ -2,7 +2,10 @@
 
 use super::scripts::{check, step};
 use super::world::World;
+use crate::rules::guards::replacement;
+use crate::rules::volumes::stranded;
 use shoal_model::TaskId;
+use shoal_model::control::Rescue;
 use std::time::Duration;
 
 const DATABASE: &str =
@@ -223,6 +226,41 @@ fn without_the_setting_a_failover_waits_for_the_operator() {
          = db.1@b
          volume data = b/3 +c -a:Keep?",
     );
+}
+
+#[test]
+fn a_damaged_copy_is_no_successor_of_a_sound_one() {
+    with_database(
+        "copies data 2
+         wait 5
+         damaged c
+         drain b
+         wait 1
+         copies data 1
+         wait 5
+         volume data = a/2 +b +c
+         sound c
+         wait 1
+         volume data = a/2 +c",
+    );
+}
+
+#[test]
+fn the_replacement_of_a_machine_takes_a_damaged_copy_only_by_force() {
+    let mut world = World::new();
+    play(&mut world, &format!("{DATABASE}\ncopies data 2\nwait 5\nkill a\nwait 5"));
+    let mut plan_after = |script| {
+        play(&mut world, script);
+        let plan = replacement::plan(&world.state, world.state.node(world.node("a")).unwrap());
+        let Rescue::Failover { node, .. } = &plan.volumes[0].rescue else { panic!("{plan:?}") };
+        (node.clone(), plan.refusal)
+    };
+    assert_eq!(plan_after("damaged c\nwait 1"), ("b".to_owned(), None));
+    assert_eq!(plan_after("sound c\ndamaged b\nwait 1"), ("c".to_owned(), None));
+    let refusal = plan_after("damaged c\nwait 1").1.unwrap();
+    assert!(refusal.contains("is damaged"), "{refusal}");
+    let loss = world.state.tasks().find_map(|task| stranded::describe(&world.state, task)).unwrap();
+    assert!(loss.ends_with("a damaged standby copy"), "{loss}");
 }
 
 #[test]

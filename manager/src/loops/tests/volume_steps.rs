@@ -20,7 +20,7 @@ use shoal_model::zone::Zone;
 use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
 use std::time::Duration;
 
-/// `btrfs NODE`, `slow|quick|broken|mended NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`,
+/// `btrfs NODE`, `slow|quick|broken|mended|damaged|sound NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`,
 /// `stalled NAME`, `armed NAME yes|TEXT`, `instant NAME NAME` (their failover took the same), the steps
 /// of [`command`], and `no COMMAND : TEXT` for one that is refused. False: it is none of these.
 pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool {
@@ -32,6 +32,8 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
         ["quick", name] => drop(world.volume_agents.slow.remove(&world.node(name))),
         ["broken", name] => drop(world.volume_agents.broken.insert(world.node(name))),
         ["mended", name] => drop(world.volume_agents.broken.remove(&world.node(name))),
+        ["damaged", name] => drop(world.volume_agents.damaged.insert(world.node(name))),
+        ["sound", name] => drop(world.volume_agents.damaged.remove(&world.node(name))),
         ["volume", name, "=", state @ ..] => {
             assert_eq!(show(world, name), state.join(" "), "{line}")
         }

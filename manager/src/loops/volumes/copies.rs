@@ -5,6 +5,7 @@ use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::task::placement_admits;
 use crate::rules::volumes::changes::operation;
+use crate::rules::volumes::failover::sound_copies;
 use crate::rules::volumes::group;
 use crate::rules::volumes::placement::{
     UnfitNode, check_layout, check_storage, companions, lacks_programs, rank, summary,
@@ -147,7 +148,8 @@ fn choose(
     good.truncate(count);
     poor.retain(|copy| copy.as_of.is_some());
     poor.sort_by_key(|copy| Reverse(volume.copy_rank(copy.node_id)));
-    poor.truncate(count - good.iter().filter(|copy| copy.as_of.is_some()).count());
+    let sound = sound_copies(volume).filter(|(id, _)| good.iter().any(|copy| copy.node_id == *id));
+    poor.truncate(count - sound.count());
     good.append(&mut poor);
     good.sort_by_key(|copy| copy.node_id);
     volume.status.copies = good;

@@ -29,6 +29,7 @@ pub(crate) fn plan(state: &State, node: &Node) -> Replacement {
         format!("the folder {path}, which service {service} writes to, is NOT taken along")
     }));
     let mut obstacles: Vec<_> = volumes.iter().filter_map(|held| obstacle(held, is_lost)).collect();
+    obstacles.extend(volumes.iter().filter_map(|held| damage(state, held)));
     obstacles.extend(folders.iter().map(|(service, path)| {
         format!(
             "service `{service}` would start without its files: copy `{path}` to the new machine"
@@ -81,7 +82,8 @@ fn without_holder(state: &State, volume: &Volume) -> Rescue {
     }
 }
 
-/// The youngest failover that takes the volume with all others of its tasks, as of one instant.
+/// The youngest failover that takes the volume with all others of its tasks, as of one instant. Any sound copy beats a
+/// damaged one.
 fn best_failover<'a>(state: &'a State, volume: &'a Volume) -> Option<Failover<'a>> {
     let members = mates(state, volume).into_iter().chain([volume]);
     let places = members.flat_map(|member| member.whole_copies().map(|(node_id, _)| node_id));
@@ -90,7 +92,7 @@ fn best_failover<'a>(state: &'a State, volume: &'a Volume) -> Option<Failover<'a
     let failovers = nodes.map(|node| failover::plan(state, volume, node, true));
     failovers
         .filter(|found| failover::check_whole(state, found).is_ok())
-        .max_by_key(|found| (found.as_of(), found.target))
+        .max_by_key(|found| (found.damaged().is_none(), found.as_of(), found.target))
 }
 
 fn last_backup(state: &State, volume: &Volume) -> Option<Timestamp> {
@@ -114,6 +116,18 @@ fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
         )),
         Rescue::Move | Rescue::Failover { .. } | Rescue::Restore { .. } | Rescue::Emptied => None,
     }
+}
+
+/// Only a person can say whether a damaged copy is worth more than an older backup.
+fn damage(state: &State, held: &HeldVolume) -> Option<String> {
+    let Rescue::Failover { node_id, node, .. } = &held.rescue else { return None };
+    state.volume(held.id)?.status.damaged_copies.contains(node_id).then(|| {
+        format!(
+            "the copy of volume `{}` on node `{node}` is damaged: to go on with a backup instead, \
+             use `shoal volume restore` first",
+            held.name
+        )
+    })
 }
 
 /// Tells of backups that may be gone with the node, and of the data that it has of other nodes' volumes.

@@ -111,6 +111,11 @@ impl Failover<'_> {
     }
 }
 
+/// The whole copies in which no damage has been found, each with its node and time. Only these count as protection.
+pub(crate) fn sound_copies(volume: &Volume) -> impl Iterator<Item = (NodeId, Timestamp)> {
+    volume.whole_copies().filter(|(id, _)| !volume.status.damaged_copies.contains(id))
+}
+
 /// The failover of `volume` to `node`. `is_holder_lost`: none of the data can come from the holder.
 pub(crate) fn plan<'a>(
     state: &'a State,

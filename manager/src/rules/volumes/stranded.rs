@@ -1,5 +1,6 @@
 //! Says what it means for a task's data that the node with its volume is down.
 
+use super::failover::sound_copies;
 use crate::store::{State, slot_of};
 use shoal_model::{Task, Timestamp, Volume};
 
@@ -21,6 +22,9 @@ pub(crate) fn describe(state: &State, task: &Task) -> Option<String> {
         Some((at, what)) => {
             format!("you lose what was written since {what} {}", at.format("%F %T UTC"))
         }
+        None if volume.whole_copies().next().is_some() => {
+            "all that is left is a damaged standby copy".to_owned()
+        }
         None => "you lose the data, because it has no backup and no standby copy".to_owned(),
     };
     Some(format!(
@@ -30,9 +34,9 @@ pub(crate) fn describe(state: &State, task: &Task) -> Option<String> {
     ))
 }
 
-/// The time of the newest backup or standby copy, and the words that lead up to it.
+/// The time of the newest backup or sound standby copy, and the words that lead up to it.
 fn newest_elsewhere(volume: &Volume) -> Option<(Timestamp, &'static str)> {
-    let copies = volume.whole_copies().map(|(_, as_of)| (as_of, "the standby copy of"));
+    let copies = sound_copies(volume).map(|(_, as_of)| (as_of, "the standby copy of"));
     let backup = volume
         .status
         .backups
