@@ -36,7 +36,7 @@ fn root_a_node_without_room_or_with_a_damaged_image_never_has_an_empty_volume() 
 
 #[test]
 fn root_armed_means_a_readable_copy_and_a_task_that_can_start() {
-    story_without_disks(1, 2, "rotten_copy missing_bind lost_data");
+    story_without_disks(1, 2, "rotten_copy missing_bind lost_data rotten_volume");
 }
 
 #[test]

@@ -151,8 +151,8 @@ fn checked_report(
 
 /// Damage comes first, and is not hidden by whatever keeps a new copy from arriving.
 fn standby_problem(reported: Option<&str>, is_damaged: bool) -> Option<String> {
-    let damage =
-        "the standby copy is damaged, and waits for a new one; that node's disk may be failing";
+    let damage = "the standby copy is damaged, so some of its files can't be read; it waits for a new one, \
+                  and that node's disk may be failing";
     match (is_damaged, reported) {
         (false, _) => reported.map(text),
         (true, None) => Some(damage.to_owned()),

@@ -88,8 +88,11 @@ fn late_copies(
     if recent >= usize::from(policy.count) {
         return None;
     }
-    let cause = status.problem.as_deref();
-    let cause = cause.or_else(|| status.copies.iter().find_map(|copy| copy.problem.as_deref()));
+    let of_copy = status.copies.iter().find_map(|copy| {
+        let problem = copy.problem.as_ref()?;
+        Some(format!("the copy on `{}`: {problem}", inputs.state.node_name(copy.node_id)))
+    });
+    let cause = status.problem.as_deref().or(of_copy.as_deref());
     // The first transfer takes as long as the data needs.
     let is_down = is_node_down(inputs, volume);
     let is_first = cause.is_none() && volume.whole_copies().count() == recent && !is_down;

@@ -153,8 +153,11 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
             .unwrap_or_default();
         let name = &volume.name;
         let age = human_duration(age).to_lowercase();
-        let damage =
-            if volume.status.damaged_copies.contains(&node_id) { " and damaged" } else { "" };
+        let damage = if volume.status.damaged_copies.contains(&node_id) {
+            format!(" and damaged ({})", failover::way_around_damage(state, volume))
+        } else {
+            String::new()
+        };
         Some(format!(
             "; the best copy of `{name}`, on node `{node}`, is {age} old{damage}{automatic}"
         ))

@@ -165,6 +165,17 @@ copies_off() {
     host reboot manager1
 }
 
+# `flip_needle IMAGE` damages one file in the disk image of a node that is off.
+flip_needle() {
+    soon is '' losetup --associated "$1"
+    python3 -c 'import mmap, sys
+with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as image:
+    assert image.find(b"needle-in-table") > 0
+    while (at := image.find(b"needle-in-table")) > 0:
+        image[at] ^= 1
+    image.flush()' "$1"
+}
+
 # A bit flips in a part of the copy that no difference touches.
 rotten_copy() {
     start
@@ -176,13 +187,7 @@ rotten_copy() {
     copied
     power_off "$standby"
     image=$(echo "$(data_root "$standby")"/copies/*/*/btrfs.img)
-    soon is '' losetup --associated "$image"
-    python3 -c 'import mmap, sys
-with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as image:
-    assert image.find(b"needle-in-table") > 0
-    while (at := image.find(b"needle-in-table")) > 0:
-        image[at] ^= 1
-    image.flush()' "$image"
+    flip_needle "$image"
     # While the holder can't send a new copy, the damaged one stays, and whoever wants it is warned.
     docker node update --availability pause "$standby"
     host unplug "$(holder)"
@@ -193,6 +198,9 @@ with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as image:
     soon has "on node \`$standby\` is damaged" shoal volume inspect --cluster data
     is false volume '{{.FailoverArmed}}'
     refused 'has a problem: the standby copy is damaged' shoal volume failover data
+    has "on node \`$standby\` is damaged" shoal machine replace --plan "$(holder)"
+    shoal doctor --report report.txt
+    has "copies-with-problem=$standby" cat report.txt
     test -e "$image"
     host plug "$(holder)"
     soon is_ready "$(holder)"
@@ -229,6 +237,21 @@ lost_data() {
     shoal volume failover data
     soon has needle-in-table in_task tail -n 1 /data/old/table
     soon lacks 'is missing on' status
+}
+
+# Goes on from `lost_data`. A new copy reads all of the volume, and so finds damage in the live data.
+rotten_volume() {
+    local holder standby
+    holder=$(holder)
+    soon has worker standbys
+    standby=$(one_line "$(standbys)")
+    shoal volume update data --copies 0
+    soon is '' inside "$standby" find "$(data_root "$standby")" -path '*/data/copies/*' -prune -print
+    power_off "$holder"
+    flip_needle "$(data_root "$holder")/volumes/data/btrfs.img"
+    host reboot "$holder"
+    shoal volume update -d data --copies 1 --size 32m
+    soon has "the volume itself has files that can't be read" problems
 }
 
 cut_cable() {

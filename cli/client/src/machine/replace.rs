@@ -48,7 +48,10 @@ pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<(
     let old = await_verdict(&cluster, &old, args.node_is_off).await?;
     let plan = ask_plan(&cluster, &old).await?;
     print(&render::replacement::text(&plan, SystemTime::now().into()))?;
-    let Some(destination) = destination else { return Ok(()) };
+    let Some(destination) = destination else {
+        plan.refusal.iter().for_each(|refusal| say("WARNING", refusal));
+        return Ok(());
+    };
     check_consent(&plan, args).map_err(|error| failure(&name(&old), &error))?;
     let binaries = Binaries::load(&args.binaries)?;
     let machine = log_in(&cluster, &old, destination).await;

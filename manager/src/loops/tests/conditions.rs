@@ -494,7 +494,10 @@ fn certificates_backups_and_copies_are_late() {
          quotes there are nodes for 1
          btrfs c
          wait 10
-         !",
+         !
+         damaged c
+         wait 12
+         says the copy on `c`: the standby copy is damaged",
     );
 }
 

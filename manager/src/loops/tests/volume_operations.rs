@@ -257,8 +257,10 @@ fn the_replacement_of_a_machine_takes_a_damaged_copy_only_by_force() {
     };
     assert_eq!(plan_after("damaged c\nwait 1"), ("b".to_owned(), None));
     assert_eq!(plan_after("sound c\ndamaged b\nwait 1"), ("c".to_owned(), None));
-    let refusal = plan_after("damaged c\nwait 1").1.unwrap();
-    assert!(refusal.contains("is damaged"), "{refusal}");
+    let refusal = plan_after("kill c\nwait 5").1.unwrap();
+    assert!(refusal.contains("is damaged; node `c` has a sound copy"), "{refusal}");
+    let refusal = plan_after("heal c\ndamaged c\nwait 5").1.unwrap();
+    assert!(refusal.contains("is damaged; only node `a` has sound data"), "{refusal}");
     let loss = world.state.tasks().find_map(|task| stranded::describe(&world.state, task)).unwrap();
     assert!(loss.ends_with("a damaged standby copy"), "{loss}");
 }

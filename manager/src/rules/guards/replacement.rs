@@ -121,12 +121,10 @@ fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
 /// Only a person can say whether a damaged copy is worth more than an older backup.
 fn damage(state: &State, held: &HeldVolume) -> Option<String> {
     let Rescue::Failover { node_id, node, .. } = &held.rescue else { return None };
-    state.volume(held.id)?.status.damaged_copies.contains(node_id).then(|| {
-        format!(
-            "the copy of volume `{}` on node `{node}` is damaged: to go on with a backup instead, \
-             use `shoal volume restore` first",
-            held.name
-        )
+    let volume = state.volume(held.id)?;
+    volume.status.damaged_copies.contains(node_id).then(|| {
+        let way_out = failover::way_around_damage(state, volume);
+        format!("the copy of volume `{}` on node `{node}` is damaged; {way_out}", held.name)
     })
 }
 

@@ -3,7 +3,7 @@
 //! The loop, the conditions, `node what-if` and the status "armed" that users see all call the same function, so they
 //! can't disagree.
 
-use super::changes::operation;
+use super::changes::{backup_as_of, operation};
 use super::placement::{UnfitNode, check_storage, check_tasks, mates, summary};
 use super::{group, stamps};
 use crate::store::State;
@@ -114,6 +114,17 @@ impl Failover<'_> {
 /// The whole copies in which no damage has been found, each with its node and time. Only these count as protection.
 pub(crate) fn sound_copies(volume: &Volume) -> impl Iterator<Item = (NodeId, Timestamp)> {
     volume.whole_copies().filter(|(id, _)| !volume.status.damaged_copies.contains(id))
+}
+
+/// What a person can do instead of a failover to a damaged copy.
+pub(crate) fn way_around_damage(state: &State, volume: &Volume) -> String {
+    match sound_copies(volume).max_by_key(|(_, as_of)| *as_of) {
+        Some((id, _)) => format!("node `{}` has a sound copy", state.node_name(id)),
+        None if backup_as_of(state, volume).is_some() => {
+            "`shoal volume restore` takes a backup instead".to_owned()
+        }
+        None => format!("only node `{}` has sound data", state.node_name(volume.node_id)),
+    }
 }
 
 /// The failover of `volume` to `node`. `is_holder_lost`: none of the data can come from the holder.

@@ -110,7 +110,13 @@ pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
     };
     let stderr =
         printable(&String::from_utf8_lossy(&stderr).trim().replace('\n', "; "), REASON_CHARS_MAX);
-    Err(VolumeError::Failed(format!("`btrfs {what}` failed ({end}): {stderr}")))
+    // The number is EIO, which btrfs answers for a block with a wrong checksum.
+    let damage = if stderr.contains("send ioctl failed with -5:") {
+        "the volume itself has files that can't be read, so keep its backups and earlier data; "
+    } else {
+        ""
+    };
+    Err(VolumeError::Failed(format!("{damage}`btrfs {what}` failed ({end}): {stderr}")))
 }
 
 #[cfg(test)]

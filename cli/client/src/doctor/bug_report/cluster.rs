@@ -176,6 +176,7 @@ pub(super) fn volumes(all: &[Volume]) -> Vec<Line> {
         let copies = volume.copies.iter();
         let copies =
             copies.map(|it| format!("{}@{}", it.node, it.as_of.as_deref().unwrap_or("never")));
+        let troubled = volume.copies.iter().filter(|it| it.problem.is_some());
         let operation = volume.operation.as_ref();
         let operation = operation.map(|it| format!("{}/{}", word(&it.kind), word(&it.step)));
         let last = volume.last_operation.as_ref();
@@ -187,6 +188,7 @@ pub(super) fn volumes(all: &[Volume]) -> Vec<Line> {
             .with("layout", word(&volume.layout))
             .with_all("bytes", volume.size_bytes)
             .with_all("copies", copies)
+            .with_all("copies-with-problem", troubled.map(|it| &it.node))
             .flag("has-backups", volume.policy.backup.is_some())
             .with_all("last-backup", volume.last_backup.as_ref().map(|it| &it.at))
             .with_all("failed-backup", volume.failed_backup.as_ref().map(|it| &it.at))
