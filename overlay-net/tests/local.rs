@@ -320,6 +320,21 @@ fn root_retiring_a_namespace_spares_the_next_one_of_its_name() {
 }
 
 #[test]
+fn root_a_closed_instance_spares_the_namespaces_of_its_successor() {
+    in_own_namespaces(async |fixture| {
+        let path = fixture.netns("web");
+        let earlier = LocalNet::open(InstanceTag::derive("test")).unwrap();
+        earlier.create_netns(&path).await.unwrap();
+        earlier.close().await.unwrap();
+        // The container ends while its engine shuts down, and the next engine starts it again.
+        earlier.retire_netns(&path);
+        fixture.net.create_netns(&path).await.unwrap();
+        earlier.delete_retired().await.unwrap();
+        assert!(path.exists());
+    });
+}
+
+#[test]
 fn root_the_machines_networks_are_its_routes_without_the_default_and_the_overlays() {
     in_own_namespaces(async |fixture| {
         let own = fixture.bridge.name.split('-').next().unwrap();

@@ -38,7 +38,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The local networks of one daemon. Cheap to clone.
@@ -53,6 +53,8 @@ pub struct LocalNet {
     retired: Arc<Mutex<Vec<PathBuf>>>,
     /// Held while retired namespaces are unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
+    /// The daemon has ended its work, and the names of its namespaces may belong to its successor.
+    is_closed: Arc<AtomicBool>,
     /// `docker0` was there before this daemon, and stays after it.
     adopted_docker0: Arc<AtomicBool>,
 }
@@ -94,6 +96,7 @@ impl LocalNet {
             netlink,
             retired: Arc::default(),
             clearing: Arc::default(),
+            is_closed: Arc::default(),
             adopted_docker0: Arc::default(),
         })
     }
@@ -185,6 +188,9 @@ impl LocalNet {
             return;
         }
         let mut retired = self.retired.lock();
+        if self.is_closed.load(Ordering::SeqCst) {
+            return;
+        }
         retired.push(path.to_owned());
         if retired.len() > 1 {
             // The timer is running already: the call that retired the first namespace started it.
@@ -203,7 +209,17 @@ impl LocalNet {
         });
     }
 
-    /// Unpins every retired namespace now: before the daemon ends.
+    /// Unpins every retired namespace before the daemon ends. One that is retired afterwards stays until the next start,
+    /// because a timer could otherwise unpin the namespace that the next engine has made under the same name.
+    ///
+    /// # Errors
+    /// As [`Self::delete_retired`].
+    pub async fn close(&self) -> Result<(), LocalNetError> {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.delete_retired().await
+    }
+
+    /// Unpins every retired namespace now.
     ///
     /// # Errors
     /// The last failure; the others are unpinned all the same.

@@ -90,7 +90,7 @@ impl Networks {
         let mut checker = self.changing.lock().await;
         checker.shutdown().await;
         self.netd.close().await;
-        self.local.delete_retired().await.map_err(failed("delete the network namespaces"))?;
+        self.local.close().await.map_err(failed("delete the network namespaces"))?;
         if !idle {
             return Ok(());
         }
