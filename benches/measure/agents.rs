@@ -7,6 +7,8 @@ use crate::series::Series;
 use anyhow::{Context as _, Result, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use hyper::Method;
+use nix::sched::{CpuSet, sched_getaffinity};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -179,6 +181,14 @@ async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) 
     Ok(())
 }
 
+/// The upper half of the processors that this program may use, as a list for `taskset`.
+fn half_of_the_cpus() -> Result<String> {
+    let allowed = sched_getaffinity(Pid::this())?;
+    let all = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true));
+    let all: Vec<_> = all.map(|cpu| cpu.to_string()).collect();
+    Ok(all[all.len() / 2..].join(","))
+}
+
 /// This program once more, inside of a host, with the agents.
 pub(crate) struct Fleet {
     child: Child,
@@ -190,7 +200,10 @@ impl Fleet {
     pub(crate) fn start(hosts: &Hosts, addr: &str, token: &str) -> Result<Self> {
         let own = std::env::current_exe()?.display().to_string();
         // Real agents have processors of their own. In a queue behind busy managers, they would miss their heartbeats.
-        let argv = ["chrt", "--rr", "1", own.as_str(), "fleet", addr, token];
+        // With this priority on all processors, they would leave the managers no time to answer them.
+        let cpus = half_of_the_cpus()?;
+        let argv =
+            ["taskset", "--cpu-list", &cpus, "chrt", "--rr", "1", &own, "fleet", addr, token];
         let mut command = hosts.host("worker1")?.command(argv);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         Ok(Self {
