@@ -1,4 +1,4 @@
-//! Which nodes may still hold a lease, for callers that wait for them.
+//! When a lease may be renewed, and which nodes may still hold one, for callers that wait for them.
 
 use super::live::Live;
 use crate::consensus::Consensus;
@@ -6,23 +6,63 @@ use crate::netfeed::Leases;
 use crate::store::State;
 use parking_lot::Mutex;
 use shoal_model::{Node, NodeId, NodeState};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Heartbeats are answered for this long after a majority of the managers was last heard: less than
+/// A heartbeat is answered if it has arrived at most this long after a majority of the managers was last heard: less than
 /// [`shoal_model::fence::MARGIN`].
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(700);
 
-/// Whether this manager may renew leases now.
+/// How often a session whose heartbeats wait looks whether the majority was heard again.
+const CONFIRMATION_PERIOD: Duration = Duration::from_millis(25);
+
+/// Heartbeats of one session that may wait. A node gives up its session before it has sent more.
+const UNANSWERED_MAX: usize = 16;
+
+/// The heartbeats of one session that wait for their answer: the number and the arrival of each, the oldest first.
 ///
 /// A leader that was cut off from the others does not know at once that there is a new one. If it went on answering
 /// heartbeats, the nodes on its side would keep `stop` tasks running that the new leader replaces. The new leader
-/// starts after the majority's last answer and waits for the fence timeout and its margin; leases that the old one
-/// renewed until [`CONFIRMED_FOR`] after that answer have ended by then.
-pub(super) fn may_renew(consensus: &dyn Consensus) -> bool {
-    consensus.majority_silence().is_some_and(|silence| silence < CONFIRMED_FOR)
+/// starts after the majority's last answer and waits for the fence timeout and its margin; leases that began until
+/// [`CONFIRMED_FOR`] after that answer have ended by then.
+///
+/// A lease begins when the node sends its heartbeat, so the time of the answer does not matter. That lets a heartbeat
+/// wait for managers that are far away, or whose links are full.
+#[derive(Default)]
+pub(super) struct Unanswered(VecDeque<(u64, Instant)>);
+
+impl Unanswered {
+    pub(super) fn push(&mut self, sequence: u64) {
+        if self.0.len() == UNANSWERED_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((sequence, Instant::now()));
+    }
+
+    /// Removes the heartbeats that may be answered, and returns the newest, whose answer stands for all of them.
+    pub(super) fn take_confirmed(&mut self, consensus: &dyn Consensus) -> Option<u64> {
+        let count = self.count_confirmed(consensus);
+        self.0.drain(..count).next_back().map(|(sequence, _)| sequence)
+    }
+
+    /// Waits until a heartbeat may be answered.
+    pub(super) async fn confirmed(&self, consensus: &dyn Consensus) {
+        if self.0.is_empty() {
+            return std::future::pending().await;
+        }
+        while self.count_confirmed(consensus) == 0 {
+            tokio::time::sleep(CONFIRMATION_PERIOD).await;
+        }
+    }
+
+    fn count_confirmed(&self, consensus: &dyn Consensus) -> usize {
+        // The clock is read first. A pause between these two lines then makes the majority's answer seem older, not newer.
+        let now = Instant::now();
+        let Some(silence) = consensus.majority_silence() else { return 0 };
+        self.0.partition_point(|(_, arrival)| silence < now - *arrival + CONFIRMED_FOR)
+    }
 }
 
 /// The dispatcher's record of contact with nodes.

@@ -3,7 +3,7 @@
 use super::assignments;
 use super::backlog::Backlog;
 use super::gate;
-use super::leases::may_renew;
+use super::leases::Unanswered;
 use super::outbox::{Outbox, Pending};
 use super::term::Term;
 use super::writer::Report;
@@ -76,6 +76,7 @@ struct Active {
     was_down: bool,
     /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
     draining: Option<BoxFuture<'static, bool>>,
+    unanswered: Unanswered,
 }
 
 /// Whether the session goes on.
@@ -120,6 +121,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         sent_closed_metadata: false,
         was_down: is_down(&state, node_id),
         draining: None,
+        unanswered: Unanswered::default(),
         term: Arc::clone(&term),
     };
     // The view would keep every object of this moment for as long as the session lasts.
@@ -232,6 +234,7 @@ impl Active {
                         self.send(&ManagerMessage::Drained).await?;
                     }
                 }
+                () = self.unanswered.confirmed(&*self.term.context.consensus) => self.renew_lease().await?,
                 () = cancel.cancelled() => {
                     let reason = "this manager is not the leader any more";
                     return self.send(&ManagerMessage::Closed(reason.to_owned())).await;
@@ -362,7 +365,10 @@ impl Active {
             NodeMessage::Hello { .. } => {
                 return Err(SessionError::Protocol("a second hello in one session"));
             }
-            NodeMessage::Heartbeat { sequence } => self.heartbeat(sequence).await?,
+            NodeMessage::Heartbeat { sequence } => {
+                self.unanswered.push(sequence);
+                self.renew_lease().await?;
+            }
             NodeMessage::Statuses { batch, statuses } => {
                 self.backlog.statuses(&self.term.context.store.view(), batch, statuses);
             }
@@ -390,7 +396,7 @@ impl Active {
     }
 
     /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.
-    async fn heartbeat(&mut self, sequence: u64) -> Result<(), SessionError> {
+    async fn renew_lease(&mut self) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
         if self.sent_heartbeats != Some(state.heartbeats())
             || self.sent_closed_metadata != closes_cloud_metadata(&state)
@@ -407,7 +413,9 @@ impl Active {
             let messages = assignments::complete(&state, self.node_id, self.sequence, &|_| false);
             self.send_assignments(messages).await?;
         }
-        if !is_down && may_renew(&*self.term.context.consensus) {
+        if let Some(sequence) = self.unanswered.take_confirmed(&*self.term.context.consensus)
+            && !is_down
+        {
             self.send(&ManagerMessage::HeartbeatAck { sequence }).await?;
         }
         Ok(())

@@ -39,6 +39,8 @@ struct Memory {
     /// The encoded size of all proposals.
     bytes: AtomicUsize,
     has_quorum: AtomicBool,
+    /// When the majority was last heard, unless it is heard all the time.
+    heard_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     leadership: watch::Sender<Leadership>,
 }
 
@@ -70,7 +72,8 @@ impl Consensus for Memory {
     }
 
     fn majority_silence(&self) -> Option<Duration> {
-        self.has_quorum.load(Ordering::SeqCst).then_some(Duration::ZERO)
+        let silence = self.heard_at.lock().map_or(Duration::ZERO, |at| at.elapsed());
+        self.has_quorum.load(Ordering::SeqCst).then_some(silence)
     }
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
@@ -142,6 +145,7 @@ impl Fixture {
             entries: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             has_quorum: AtomicBool::new(true),
+            heard_at: parking_lot::Mutex::default(),
             leadership: watch::Sender::new(term),
         });
         let mut actions = vec![
@@ -530,7 +534,7 @@ async fn a_follower_redirects_and_a_deposed_leader_ends_its_sessions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_quorum_renews_no_lease() {
+async fn a_leader_without_quorum_renews_no_lease_until_it_has_one_again() {
     let fixture = Fixture::new(1).await;
     let (mut stream, _) = fixture.session(NODE).await;
     heartbeat(&mut stream, 1).await;
@@ -538,11 +542,37 @@ async fn a_leader_without_quorum_renews_no_lease() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let question = NodeMessage::Heartbeat { sequence: 2 };
     stream.send(&question).await.unwrap();
-    let answer = async {
+    let mut answer = std::pin::pin!(async {
         while next(&mut stream).await != (ManagerMessage::HeartbeatAck { sequence: 2 }) {}
-    };
+    });
     let limit = Duration::from_secs(1);
-    assert!(tokio::time::timeout(limit, answer).await.is_err());
+    assert!(tokio::time::timeout(limit, &mut answer).await.is_err());
+    fixture.consensus.has_quorum.store(true, Ordering::SeqCst);
+    tokio::time::timeout(limit / 10, answer).await.expect("the heartbeat was dropped");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_majority_confirms_only_the_heartbeats_of_its_time() {
+    let fixture = Fixture::new(1).await;
+    let (mut stream, _) = fixture.session(NODE).await;
+    heartbeat(&mut stream, 1).await;
+    let start = tokio::time::Instant::now();
+    let after = |millis| start + Duration::from_millis(millis);
+    *fixture.consensus.heard_at.lock() = Some(start);
+    for (sequence, millis) in [(2, 800), (3, 1_150), (4, 1_250)] {
+        tokio::time::sleep_until(after(millis)).await;
+        stream.send(&NodeMessage::Heartbeat { sequence }).await.unwrap();
+    }
+    // This answer has taken a second, and is the last one.
+    tokio::time::sleep_until(after(1_500)).await;
+    *fixture.consensus.heard_at.lock() = Some(after(500));
+    let mut answered = Vec::new();
+    while let Ok(message) = tokio::time::timeout_at(after(3_500), next(&mut stream)).await {
+        if let ManagerMessage::HeartbeatAck { sequence } = message {
+            answered.push(sequence);
+        }
+    }
+    assert_eq!(answered, [3]);
 }
 
 #[tokio::test(start_paused = true)]
