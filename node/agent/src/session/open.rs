@@ -19,6 +19,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Periods without an answer to a heartbeat after which the session is given up.
 const SILENT_PERIODS_MAX: u32 = 3;
 
+/// Round trips that are added to those periods, up to one more period. Each lost packet costs a far node at least one.
+const SILENT_ROUND_TRIPS_MAX: u32 = 2;
+
 /// If this many bytes arrive in one period, the answers to heartbeats are only queued behind a long message. A new session
 /// would have to start that message again.
 const BUSY_BYTES_MIN: u64 = 1 << 10;
@@ -62,8 +65,8 @@ pub(super) struct Open {
     bytes_received: u64,
     /// When a long message was last seen to be arriving.
     busy_at: Instant,
-    /// Whether a heartbeat of this session was answered.
-    confirmed: bool,
+    /// The shortest time in which a heartbeat of this session was answered. `None` until the first answer.
+    round_trip: Option<Duration>,
     /// One batch at a time, so that new reports accumulate in the meantime.
     pub(super) batch: Option<Sent>,
     pub(super) batches: u64,
@@ -103,7 +106,7 @@ impl Open {
             sequence: 0,
             bytes_received: 0,
             busy_at: Instant::now(),
-            confirmed: false,
+            round_trip: None,
             batch: None,
             batches: 0,
             description,
@@ -145,12 +148,11 @@ impl Open {
         if self.bytes_received - before >= BUSY_BYTES_MIN {
             self.busy_at = now;
         }
-        let patience =
-            (self.heartbeat_period * SILENT_PERIODS_MAX).saturating_sub(self.silence(now));
+        let patience = self.silence_max().saturating_sub(self.silence(now));
         if patience.is_zero() {
             return Err(SessionError::Unanswered);
         }
-        let next = if self.confirmed {
+        let next = if self.round_trip.is_some() {
             shoal_spawn::beat::next(self.heartbeat_period)
         } else {
             now + self.heartbeat_period / FIRST_HEARTBEATS_PER_PERIOD
@@ -165,19 +167,26 @@ impl Open {
     pub(super) fn answered(&mut self, sequence: u64, lease: &Lease) {
         if let Some(asked) = self.asked.iter().find(|asked| asked.sequence == sequence) {
             lease.renew(asked.boottime_ns, self.fence_timeout);
-            self.confirmed = true;
+            let taken = asked.at.elapsed();
+            self.round_trip = Some(self.round_trip.map_or(taken, |shortest| shortest.min(taken)));
         }
         self.asked.retain(|asked| asked.sequence > sequence);
     }
 
     /// From when an answer is so late that the manager may be gone. `None` if no heartbeat waits for one.
     pub(super) fn doubtful_at(&self) -> Option<Instant> {
-        let wait = match self.confirmed {
-            true => self.heartbeat_period.min(ANSWER_WAIT_MAX),
+        let wait = match self.round_trip {
+            Some(_) => self.heartbeat_period.min(ANSWER_WAIT_MAX),
             // A new leader gets more time, because all other nodes connect to it at the same moment.
-            false => self.heartbeat_period,
+            None => self.heartbeat_period,
         };
         Some(self.asked.first()?.at + wait)
+    }
+
+    /// The silence after which the session is given up. The search for another leader does not wait for that.
+    fn silence_max(&self) -> Duration {
+        let for_distance = self.round_trip.unwrap_or_default() * SILENT_ROUND_TRIPS_MAX;
+        self.heartbeat_period * SILENT_PERIODS_MAX + for_distance.min(self.heartbeat_period)
     }
 
     /// How long the oldest unanswered heartbeat has waited while next to nothing arrived.

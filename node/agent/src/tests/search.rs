@@ -60,6 +60,21 @@ async fn unanswered_heartbeats_end_the_session_and_statuses_are_repeated() {
     drop(manager);
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_far_node_waits_longer_before_it_ends_its_session() {
+    for (round_trip_ms, tenths) in [(0, 16), (150, 19), (300, 21), (900, 21)] {
+        let mut fixture = Fixture::new().await;
+        let mut leader = fixture.session(Vec::new()).await;
+        let sequence = next_heartbeat(&mut leader).await;
+        // The first heartbeat without an answer follows 125 ms later.
+        let start = Instant::now();
+        tokio::time::sleep(Duration::from_millis(round_trip_ms)).await;
+        leader.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
+        while let Ok(Some(_)) = leader.stream.recv::<NodeMessage>().await {}
+        assert_eq!(start.elapsed().as_millis() / 100, tenths, "at {round_trip_ms} ms");
+    }
+}
+
 /// The first of two managers, in a cluster whose heartbeats are 8 s apart. It has answered one of them.
 async fn leader_of_a_large_cluster(fixture: &mut Fixture) -> Manager {
     let stream = fixture.sessions.recv().await.unwrap();
