@@ -56,8 +56,13 @@ deploy() {
 services:
   web:
     image: busybox
-    command: [httpd, -f, -p, "80", -h, /etc]
-    stop_signal: SIGKILL
+    # Like a real server, it finishes its open connections after the stop signal. One that has lost a packet takes a second.
+    command:
+      - sh
+      - -c
+      - |
+        trap 'while busybox netstat -tn | grep -Eq ":80 .*(SYN_RECV|ESTABLISHED|FIN_WAIT1)"; do sleep 0.1; done; exit' TERM
+        httpd -f -p 80 -h /etc & wait
     x-routes: ["shop.test:80,tls=off"]
     deploy: {replicas: 2, placement: &workers {constraints: [node.role==worker]}, update_config: {monitor: 1s}}
   client:
