@@ -6,6 +6,7 @@
 //! peer that is up answers keep-alives more often than that) the next call dials a new connection, which fails after
 //! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after [`EndpointOptions::idle_timeout`].
 
+use crate::congestion::FlooredConfig;
 use crate::identity::{Identity, IdentityHandle};
 use crate::limits::{Budget, CallLimits};
 use crate::pool::{Link, Pool};
@@ -49,6 +50,9 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// Bytes sent before the first acknowledgement of a connection: a burst that default socket buffers hold.
 const INITIAL_CONGESTION_WINDOW_BYTES: u64 = 64 << 10;
+
+/// About 1 Mbit/s, at which the largest secret arrives in four seconds.
+const CONTROL_BYTES_PER_SECOND_MIN: u32 = 128 << 10;
 
 /// Largest packets that are tried, for networks with jumbo frames and for the loopback interface: 9000 bytes less the
 /// heads of IPv6 and UDP.
@@ -100,6 +104,8 @@ pub struct EndpointOptions {
     pub packet_bytes_max: u16,
     /// Maximum bytes in flight on one stream.
     pub stream_window_bytes: u32,
+    /// Lost packets do not slow a connection below this rate. With 0 they may slow it to any rate.
+    pub bytes_per_second_min: u32,
     /// For a manager's connection. Its window also applies to the answers to this node's own calls.
     pub manager: PeerLimits,
     /// The limits for a worker's connection.
@@ -123,6 +129,7 @@ impl EndpointOptions {
             keeps_managers: true,
             packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 4 << 20,
+            bytes_per_second_min: CONTROL_BYTES_PER_SECOND_MIN,
             manager: PeerLimits { streams_max: 4096, window_bytes: 64 << 20 },
             worker: PeerLimits { streams_max: 64, window_bytes: 1 << 20 },
             reset_secret: None,
@@ -153,6 +160,7 @@ impl EndpointOptions {
             keeps_managers: false,
             packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 8 << 20,
+            bytes_per_second_min: 0,
             manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
             // A worker only asks here. Pieces come as answers.
             worker: PeerLimits { streams_max: 256, window_bytes: 256 << 10 },
@@ -634,6 +642,9 @@ fn transport_config(options: &EndpointOptions, slowdown: u32) -> Arc<TransportCo
         .max_concurrent_uni_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(options.stream_window_bytes))
         .datagram_receive_buffer_size(None)
-        .congestion_controller_factory(Arc::new(congestion));
+        .congestion_controller_factory(Arc::new(FlooredConfig {
+            cubic: Arc::new(congestion),
+            bytes_per_second: options.bytes_per_second_min,
+        }));
     Arc::new(config)
 }

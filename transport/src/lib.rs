@@ -36,6 +36,7 @@
 
 pub mod ca;
 mod caller;
+mod congestion;
 pub mod endpoint;
 pub mod external;
 pub mod feed;
