@@ -5,10 +5,15 @@
 
 use super::plan;
 use shoal_model::Timestamp;
-use shoal_model::certificate::{AcmeSettings, Certificate, Issued, Source};
+use shoal_model::certificate::{AcmeSettings, Certificate, Issued, Source, Trouble};
+use std::time::Duration;
 
 /// A host waits for a wildcard's first certificate through this many orders. Later ones come only after pauses.
 const AWAITED_ORDERS_MAX: u32 = 2;
+
+/// A host also waits while the wildcard's order is tried again within this time of its first failure. Otherwise one lost
+/// request would cost an order for every name below the wildcard, and authorities limit those.
+const AWAITED_TROUBLE_MAX: Duration = Duration::from_secs(15);
 
 /// The wildcard that would cover `host`.
 pub(super) fn above(host: &str) -> Option<String> {
@@ -37,9 +42,13 @@ pub(super) fn is_relied_on(
     });
     let is_coming = settings.dns.is_some()
         && wildcard.is_none_or(|wildcard| {
-            wildcard.trouble.is_none() && wildcard.orders <= AWAITED_ORDERS_MAX
+            wildcard.trouble.as_ref().is_none_or(is_brief) && wildcard.orders <= AWAITED_ORDERS_MAX
         });
     !has_own && (lasts || is_coming)
+}
+
+fn is_brief(trouble: &Trouble) -> bool {
+    trouble.retry_at.is_some_and(|at| at.since(trouble.since) <= AWAITED_TROUBLE_MAX)
 }
 
 /// The copy of the wildcard's certificate that the host should serve, if any. A host without any certificate takes it
@@ -61,8 +70,7 @@ pub(super) fn copy(
 mod tests {
     use super::super::plan::tests::{START, issued, wanted};
     use super::*;
-    use shoal_model::certificate::{DnsProvider, DnsSettings, Trouble};
-    use std::time::Duration;
+    use shoal_model::certificate::{DnsProvider, DnsSettings};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -100,6 +108,25 @@ mod tests {
         assert!(relies(&wanted(), None, 0));
         assert!(!relies(&failing(wanted()), None, 0));
         assert!(!relies(&Certificate { orders: 3, ..wanted() }, None, 0));
+    }
+
+    #[test]
+    fn a_host_waits_through_a_brief_failure_of_the_wildcard() {
+        let waits_after = |setback: &plan::Setback, failures: u32, asked_wait: Duration| {
+            let mut wildcard = wanted();
+            let mut now = START;
+            for _ in 0..failures {
+                now = now.max(plan::attempt_at(&wildcard, Timestamp(0)));
+                plan::record(&mut wildcard, setback, asked_wait, now);
+            }
+            is_relied_on(Some(&wildcard), None, &settings(), now)
+        };
+        let passing = plan::Setback::Passing("busy".to_owned());
+        assert!(waits_after(&passing, 1, Duration::ZERO));
+        assert!(waits_after(&passing, 2, Duration::ZERO));
+        assert!(!waits_after(&passing, 4, Duration::ZERO));
+        assert!(!waits_after(&passing, 1, MINUTE));
+        assert!(!waits_after(&plan::Setback::Refused("no".to_owned()), 1, Duration::ZERO));
     }
 
     #[test]

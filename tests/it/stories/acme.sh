@@ -203,6 +203,15 @@ covered() {
   differs "$own" served b.all.example.com
   is $((before + 1)) orders
 
+  # A name goes on waiting for its wildcard if the authority is busy for a moment.
+  before=$(orders)
+  echo 503 0 finalize-order >refuse
+  shoal svc update -d --route-add '*.busy.example.com:8080' --route-add a.busy.example.com:8080 shop
+  soon has 503 cert '*.busy.example.com' '{{.Problem}}'
+  rm refuse
+  soon get a.busy.example.com
+  is $((before + 1)) orders
+
   # Without the wildcard's route, the names are served until they have their own.
   echo 503 0 order-plz >refuse
   shoal svc update -d --route-rm '*.all.example.com' shop
