@@ -78,6 +78,10 @@ where
     });
 }
 
+/// The daemon's flag for tests of spare copies of images. By default a node takes none on a disk that is three quarters
+/// full, and the hosts share this machine's disk.
+pub(crate) const SPARES_ON_ANY_DISK: &[&str] = &["--image-disk-marks", "100,100"];
+
 /// Runs `body` with hosts that have daemons with these arguments and the image `busybox`, but no cluster.
 pub(crate) fn with_hosts<F>(managers: u8, workers: u8, daemon_args: &[&str], body: F)
 where

@@ -1,7 +1,7 @@
 //! Images that go from node to node.
 
 use crate::full_disk::{inside, on_small_disk};
-use crate::harness::{TestCluster, eventually, with_hosts};
+use crate::harness::{SPARES_ON_ANY_DISK, TestCluster, eventually, with_hosts};
 use crate::identities::{inside_async, stored};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use nix::sys::signal::Signal;
@@ -18,8 +18,8 @@ const SLOW: &[&str] = &["--image-upload-rate", "4MiB"];
 
 fn with_nodes(managers: u8, workers: u8, flags: &[&str], body: impl AsyncFnOnce(&mut TestCluster)) {
     // Docker Hub is out of reach either way. Through a closed port that shows at once.
-    let flags =
-        [&["--insecure-registry", REGISTRY, "--https-proxy", "http://127.0.0.1:9"], flags].concat();
+    let registries = ["--insecure-registry", REGISTRY, "--https-proxy", "http://127.0.0.1:9"];
+    let flags = [&registries, SPARES_ON_ANY_DISK, flags].concat();
     with_hosts(managers, workers, &flags, async |test| {
         test.cluster().join_all().await.unwrap();
         test.wait_ready(usize::from(managers + workers)).await;

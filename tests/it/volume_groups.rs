@@ -1,7 +1,7 @@
 //! The volumes of one task at one instant, and disks that know more than the cluster. The scripts are `stories/groups.sh`
 //! and `stories/stamps.sh`.
 
-use crate::harness::{with_cluster, with_disks};
+use crate::harness::{SPARES_ON_ANY_DISK, with_cluster, with_disks, with_hosts};
 use crate::stories::{play, tell};
 
 #[test]
@@ -29,5 +29,9 @@ fn root_data_is_adopted_from_a_folder_from_aside_and_after_a_node_has_joined_aga
 
 #[test]
 fn root_a_failover_finds_an_image_that_only_the_holder_had_and_that_has_no_digest() {
-    with_cluster(1, 2, async |test| play(test, "stamps bare_name", &[]).await);
+    with_hosts(1, 2, SPARES_ON_ANY_DISK, async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(3).await;
+        play(test, "stamps bare_name", &[]).await;
+    });
 }
