@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -196,11 +197,27 @@ impl State {
         }
         note(Switch::remove(&self.dir).await);
         note(cgroups::remove_tree(&cgroup_root(&self.dir)));
-        note(std::fs::remove_dir_all(&self.dir).map_err(|err| PlaygroundError::File {
+        note(remove_folder(&self.dir).await.map_err(|err| PlaygroundError::File {
             action: "remove",
             path: self.dir.clone(),
             err,
         }));
         first
     }
+}
+
+/// Removes a playground's folder. On btrfs it can hold read-only snapshots of volumes, which are made writable first.
+async fn remove_folder(dir: &Path) -> io::Result<()> {
+    /// The inode number of the top directory of every subvolume.
+    const SUBVOLUME_INODE: &str = "256";
+    match std::fs::remove_dir_all(dir) {
+        Err(err) if err.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+        removed => return removed,
+    }
+    let mut find = tokio::process::Command::new("find");
+    find.arg(dir).args(["-type", "d", "-inum", SUBVOLUME_INODE, "-exec"]);
+    find.args(["btrfs", "property", "set", "-f", "-t", "subvol", "{}", "ro", "false", ";"]);
+    // If that did not help, the removal fails again.
+    find.output().await?;
+    std::fs::remove_dir_all(dir)
 }

@@ -248,6 +248,32 @@ fn root_playground_down_removes_what_a_killed_demo_left() {
 }
 
 #[test]
+fn root_playground_down_removes_read_only_snapshots_on_btrfs() {
+    let script = r#"
+        truncate -s 2g disk
+        mkfs.btrfs -q disk
+        mkdir top
+        mount -o loop disk top
+        export SHOAL_PLAYGROUND=$PWD/top/pg
+        "$0" playground up --managers 1 --workers 0
+        trap '"$0" playground down' EXIT
+        btrfs subvolume create top/pg/volume
+        touch top/pg/volume/file
+        btrfs subvolume snapshot -r top/pg/volume top/pg/snapshot
+        mkdir top/pg/copy
+        btrfs send top/pg/snapshot | btrfs receive top/pg/copy
+        trap - EXIT
+        "$0" playground down
+        test ! -e top/pg
+    "#;
+    let dir = tempfile::tempdir().unwrap();
+    let mut shell = std::process::Command::new("unshare");
+    shell.args(["--mount", "sh", "-ec", script]).arg(shoal_program()).current_dir(&dir);
+    let output = shell.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn root_interrupted_service_create_leaves_the_service() {
     with_cluster(1, 0, async |test| {
         let args =
