@@ -66,6 +66,21 @@ fn only_a_whole_copy_counts_for_a_failover_and_every_node_with_data_is_a_guest()
 }
 
 #[test]
+fn a_sound_copy_ranks_above_a_damaged_one_and_then_the_newer_wins() {
+    let mut volume = moving(Step::Staging, |_| {});
+    let copy = |(id, at)| StandbyCopy {
+        node_id: node(id),
+        as_of: Some(Timestamp(at)),
+        problem: None,
+        snapshots: Vec::new(),
+    };
+    volume.status.copies = [(3, 9), (4, 7), (5, 8)].map(copy).to_vec();
+    volume.status.damaged_copies = vec![node(3)];
+    let [none, damaged, older, newer] = [2, 3, 4, 5].map(|id| volume.copy_rank(node(id)));
+    assert!(none < damaged && damaged < older && older < newer);
+}
+
+#[test]
 fn a_volume_fails_over_by_itself_only_if_its_copies_say_so() {
     let within = |failover_within| {
         let copies = CopyPolicy {
