@@ -1,6 +1,7 @@
 //! Joining, leaving, promotion and demotion.
 
 use crate::harness::{TestCluster, eventually, inside, with_cluster, with_hosts};
+use crate::stories::play;
 
 #[test]
 fn root_wrong_and_used_up_tokens_are_refused() {
@@ -63,6 +64,11 @@ fn root_promotion_and_demotion_change_the_quorum_and_the_last_one_is_refused() {
         })
         .await;
     });
+}
+
+#[test]
+fn root_a_manager_that_is_demoted_and_promoted_while_it_is_cut_off_gets_its_vote_back() {
+    with_cluster(3, 0, async |test| play(test, "unheard_demotion", &[]).await);
 }
 
 #[test]

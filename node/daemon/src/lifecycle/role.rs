@@ -14,6 +14,7 @@ use shoal_model::{NodeId, NodeRole};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Wait before a manager that did not start is tried again; it doubles with each failure.
 const MANAGER_RETRY_MIN: Duration = Duration::from_secs(1);
@@ -202,15 +203,30 @@ async fn has_another_place(manager: Option<&ManagerHandle>, member: &Member) {
     let Some(manager) = manager else {
         return std::future::pending().await;
     };
+    let unlisted = Notify::new();
     let tell = async {
         loop {
             let changed = member.agent.managers_changed();
-            manager.know_managers(member.managers());
+            let managers = member.managers();
+            if managers.iter().all(|peer| peer.node_id != member.node_id) {
+                unlisted.notify_one();
+            }
+            manager.know_managers(managers);
             changed.await;
         }
     };
+    // A node can be demoted and promoted before it hears of either. Its certificate then stays the same, and only the
+    // list shows that it has lost a place which was confirmed earlier.
+    let ask = async {
+        loop {
+            tokio::select! {
+                () = manager.superseded(|| member.agent.managers()) => return,
+                () = unlisted.notified() => {}
+            }
+        }
+    };
     tokio::select! {
-        () = manager.superseded(|| member.agent.managers()) => {}
+        () = ask => {}
         () = tell => {}
     }
 }
