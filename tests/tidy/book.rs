@@ -1,4 +1,5 @@
-//! The documentation's links lead somewhere, and the book lists all of its pages.
+//! The documentation's links lead somewhere, the book lists all of its pages, and it describes the
+//! present version.
 
 #![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -56,6 +57,45 @@ fn every_page_that_the_code_names_exists() {
         }
     }
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// A reader who has no old version should not have to read about one.
+#[test]
+fn only_the_pages_on_upgrades_speak_of_old_versions() {
+    const ALLOWED: [&str; 3] =
+        ["guides/upgrades.md", "reference/stability.md", "explanations/formats.md"];
+    let releases = releases();
+    assert!(releases.len() >= 2, "only {releases:?} were found");
+    let mut pages = files(&root().join("docs"), "md");
+    pages.retain(|page| !ALLOWED.iter().any(|allowed| page.ends_with(allowed)));
+    let mut found = Vec::new();
+    for page in pages {
+        for line in prose(&page).lines() {
+            if releases.iter().any(|release| names_version(line, release)) {
+                found.push(format!("{}: {line}", page.display()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "say this in one of {ALLOWED:?}, or leave it out: {found:#?}");
+}
+
+#[test]
+fn a_version_is_told_from_an_address() {
+    assert!(names_version("It was made by 0.1.0.", "0.1.0"));
+    assert!(names_version("since v0.1.0, it", "0.1.0"));
+    assert!(!names_version("10.1.0.0/24 and 10.0.1.0", "0.1.0"));
+}
+
+/// The versions that have a section in the changelog.
+fn releases() -> Vec<String> {
+    let changelog = prose(&root().join("CHANGELOG.md"));
+    let titles = changelog.lines().filter_map(|line| line.strip_prefix("## ")?.split(' ').next());
+    titles.filter(|title| title.starts_with(char::is_numeric)).map(str::to_owned).collect()
+}
+
+fn names_version(line: &str, version: &str) -> bool {
+    line.split(|character: char| !character.is_ascii_digit() && character != '.')
+        .any(|number| number.trim_matches('.') == version)
 }
 
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {

@@ -130,9 +130,9 @@ objects! {
         access_log: Option<bool>,
         /// Traefik's labels on services make routes.
         traefik_labels: Option<bool>,
-        /// A new cluster has `closed`. One from 0.1.0 has no value until its operator chooses, and is open.
+        /// A new cluster has `closed`. No value means open, until the operator chooses.
         cloud_metadata: Option<CloudMetadata>,
-        /// False while a cluster of 0.1.0 keeps the routes that it had opened. True ends that for good. A change of the
+        /// False while the routes from Traefik's labels wait for a review. True ends that for good. A change of the
         /// settings for labels that opens a route is refused unless it comes with true.
         traefik_reviewed: Option<bool>,
         /// A service needs no label `traefik.enable`.

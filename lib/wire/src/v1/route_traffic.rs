@@ -50,7 +50,7 @@ pub struct TrafficSeries {
     /// `HOST[/PATH]`.
     pub route: String,
     pub service: String,
-    /// The version in the service's history that the tasks were made from, or 0 for tasks from Shoal 0.1.0. It is null
+    /// The version in the service's history that the tasks were made from, or 0 if that was not recorded. It is null
     /// for requests that went to no task, such as redirects and refused logins.
     pub version: Option<u64>,
     pub total: TrafficTotal,
