@@ -21,7 +21,7 @@ use tokio::sync::{RwLock, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Decisions about addresses in a row that others were faster than.
+/// How often an allocation of addresses is tried, if other requests keep taking them first.
 const ALLOCATIONS_MAX: u32 = 20;
 
 /// After this wait a write goes on without its turn. Turns only save conflicts, and a slow disk, a lost quorum or a hostile

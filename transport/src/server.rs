@@ -86,7 +86,7 @@ pub(crate) struct Server {
     identity: IdentityHandle,
     manager_limits: PeerLimits,
     worker_limits: PeerLimits,
-    /// The factor that new connections get.
+    /// The factor by which the timeouts of workers' new connections are multiplied.
     slowdown: watch::Sender<u32>,
     tracker: TaskTracker,
     connections: AtomicUsize,

@@ -26,7 +26,7 @@ give_origin() {
 sign_with() { SHOAL_RELEASE_SECRET_KEY=$(cat "$LAB/$1.key") "$packaging/sign.sh" "$site"; }
 # xtask writes beside itself, and the copy keeps that in the lab.
 cp "${XTASK:?}" "$LAB/target/host/debug/xtask"
-# lintian would take most of this test's time. It judges the package every night, in `cargo xtask guest`, and in each release.
+# lintian would take most of this test's time. It judges the package in `cargo xtask guest`, and in each release.
 mkdir "$LAB/quick"
 ln -s /bin/true "$LAB/quick/lintian"
 package() { GZIP=-1 PATH=$LAB/quick:$PATH "$LAB/target/host/debug/xtask" package "$@"; }

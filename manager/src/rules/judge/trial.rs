@@ -34,7 +34,7 @@ pub(crate) const REQUESTS_FOR_PROMOTION: u64 = 50;
 const PROBES_FOR_PROMOTION: u64 = 8;
 /// In a part of the requests, fewer failures raise no suspicion. A stray one must not block a promotion for ever.
 const FAILURES_IN_PART_MIN: u64 = 3;
-/// A suspicion gets quick surveys for this long.
+/// How long the proxies are polled faster after a version first looks faulty.
 const URGENT_FOR: Duration = Duration::from_secs(10);
 /// A new version that has answered none of its requests for this long is probed, and keeps an update waiting.
 const SILENCE_NOTICED: Duration = Duration::from_secs(2);
