@@ -1,6 +1,6 @@
 //! From an OCI profile to the BPF program that the kernel runs before every system call.
 
-use super::{aarch64, arm, x32, x86, x86_64};
+use super::numbers::{self, ARM_PRIVATE_BASE, X32_BIT};
 use libc::sock_filter;
 use nix::errno::Errno;
 use oci_spec::runtime::{
@@ -13,8 +13,6 @@ const INSTRUCTIONS_MAX: usize = 4096;
 
 /// Arguments of a system call.
 const ARGUMENTS_MAX: usize = 6;
-/// Entries of a table that are tried before it is searched.
-const LOOKAHEAD: usize = 4;
 
 const OFFSET_NR: u32 = 0;
 const OFFSET_ARCH: u32 = 4;
@@ -24,7 +22,6 @@ const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 const AUDIT_ARCH_I386: u32 = 0x4000_0003;
 const AUDIT_ARCH_AARCH64: u32 = 0xc000_00b7;
 const AUDIT_ARCH_ARM: u32 = 0x4000_0028;
-const X32_BIT: u32 = 0x4000_0000;
 
 const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
 const JUMP: u16 = (libc::BPF_JMP | libc::BPF_JA) as u16;
@@ -102,22 +99,22 @@ fn compile_for(native: Arch, profile: &LinuxSeccomp) -> Result<Program, SeccompE
     let mut code = vec![statement(LOAD, OFFSET_ARCH)];
     if native == Arch::ScmpArchX86_64 {
         // x32 shares the architecture word with x86_64: one tree holds both ranges of numbers.
-        let mut bounds = intervals(0, &numbered(&rules, lookup(x86_64::SYSCALLS)), default);
-        let x32 = arches.contains(&Arch::ScmpArchX32).then(|| numbered(&rules, lookup_x32()));
+        let mut bounds = intervals(0, &numbered(&rules, numbers::x86_64), default);
+        let x32 = arches.contains(&Arch::ScmpArchX32).then(|| numbered(&rules, numbers::x32));
         bounds.extend(intervals(X32_BIT, &x32.unwrap_or_default(), default));
         section(&mut code, AUDIT_ARCH_X86_64, &bounds);
         if arches.contains(&Arch::ScmpArchX86) {
-            let rules = numbered(&rules, lookup(x86::SYSCALLS));
+            let rules = numbered(&rules, numbers::x86);
             section(&mut code, AUDIT_ARCH_I386, &intervals(0, &rules, default));
         }
     } else {
-        let bounds = intervals(0, &numbered(&rules, lookup(aarch64::SYSCALLS)), default);
+        let bounds = intervals(0, &numbered(&rules, numbers::aarch64), default);
         section(&mut code, AUDIT_ARCH_AARCH64, &bounds);
         if arches.contains(&Arch::ScmpArchArm) {
             // Each of the two ranges ends with numbers that are newer than the profile.
-            let mut bounds = intervals(0, &numbered(&rules, lookup(arm::SYSCALLS)), default);
-            let private = numbered(&rules, lookup(arm::PRIVATE));
-            bounds.extend(intervals(arm::PRIVATE_BASE, &private, default));
+            let mut bounds = intervals(0, &numbered(&rules, numbers::arm), default);
+            let private = numbered(&rules, numbers::arm_private);
+            bounds.extend(intervals(ARM_PRIVATE_BASE, &private, default));
             section(&mut code, AUDIT_ARCH_ARM, &bounds);
         }
     }
@@ -150,24 +147,6 @@ fn native_arch() -> Arch {
     if cfg!(target_arch = "x86_64") { Arch::ScmpArchX86_64 } else { Arch::ScmpArchAarch64 }
 }
 
-/// Finds numbers in a sorted table. Profiles list their names in order, so the next one is usually just ahead.
-fn lookup(table: &'static [(&str, u32)]) -> impl FnMut(&str) -> Option<u32> {
-    let mut next = 0;
-    move |name| {
-        let ahead = (next..table.len()).take(LOOKAHEAD).find(|&index| table[index].0 == name);
-        let search = || table.binary_search_by(|(known, _)| known.bytes().cmp(name.bytes())).ok();
-        let index = ahead.or_else(search)?;
-        next = index + 1;
-        Some(table[index].1)
-    }
-}
-
-fn lookup_x32() -> impl FnMut(&str) -> Option<u32> {
-    let mut own = lookup(x32::SYSCALLS);
-    let mut shared = lookup(x86_64::SYSCALLS);
-    move |name| Some(own(name).or(shared(name))? | X32_BIT)
-}
-
 /// Each rule with the names of its system calls.
 fn rules(profile: &LinuxSeccomp) -> Result<Vec<(&[String], Rule)>, SeccompError> {
     let mut rules = Vec::new();
@@ -182,7 +161,7 @@ fn rules(profile: &LinuxSeccomp) -> Result<Vec<(&[String], Rule)>, SeccompError>
 /// The rules by number, and then in the profile's order. Names that the architecture lacks are skipped, as libseccomp does.
 fn numbered<'a>(
     rules: &'a [(&[String], Rule)],
-    mut number: impl FnMut(&str) -> Option<u32>,
+    number: fn(&str) -> Option<u32>,
 ) -> Vec<(u32, &'a Rule)> {
     let mut found = Vec::new();
     for (names, rule) in rules {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::capabilities;
-use crate::seccomp::{ARM_ONLY, allow, default_profile};
+use crate::seccomp::{ARM_ONLY, allow, default_profile, x32};
 use oci_spec::runtime::LinuxSyscall;
 use proptest::prelude::*;
 
@@ -42,11 +42,11 @@ const ALLOW: u32 = libc::SECCOMP_RET_ALLOW;
 
 fn verdict(caps: &[oci_spec::runtime::Capability], name: &str, arg0: u64) -> u32 {
     let program = compile(&default_profile(caps)).unwrap();
-    let (arch, table) = match native_arch() {
-        Arch::ScmpArchX86_64 => (AUDIT_ARCH_X86_64, x86_64::SYSCALLS),
-        _ => (AUDIT_ARCH_AARCH64, aarch64::SYSCALLS),
+    let (arch, number) = match native_arch() {
+        Arch::ScmpArchX86_64 => (AUDIT_ARCH_X86_64, numbers::x86_64(name)),
+        _ => (AUDIT_ARCH_AARCH64, numbers::aarch64(name)),
     };
-    run(&program, arch, lookup(table)(name).unwrap(), [arg0, 0, 0, 0, 0, 0])
+    run(&program, arch, number.unwrap(), [arg0, 0, 0, 0, 0, 0])
 }
 
 /// The default profile of a machine whose own architecture is the first of `arches`, with further allowed calls.
@@ -130,13 +130,10 @@ fn arm_runs_programs_of_32_bits_under_the_same_rules() {
 
 #[test]
 fn tables_are_sorted() {
-    let of_x86 = [x86_64::SYSCALLS, x86::SYSCALLS, x32::SYSCALLS];
-    for table in of_x86.into_iter().chain([aarch64::SYSCALLS, arm::SYSCALLS, arm::PRIVATE]) {
-        assert!(table.is_sorted_by(|a, b| a.0 < b.0));
-    }
+    assert!(x32::SYSCALLS.is_sorted_by(|a, b| a.0 < b.0));
     // The C library's own constants are the witness for a few of ours.
-    assert_eq!(lookup(x86_64::SYSCALLS)("openat2").map(i64::from), Some(libc::SYS_openat2));
-    assert_eq!(lookup(x86_64::SYSCALLS)("pidfd_open").map(i64::from), Some(libc::SYS_pidfd_open));
+    assert_eq!(numbers::x86_64("openat2").map(i64::from), Some(libc::SYS_openat2));
+    assert_eq!(numbers::x86_64("pidfd_open").map(i64::from), Some(libc::SYS_pidfd_open));
 }
 
 #[test]
@@ -196,7 +193,7 @@ proptest! {
             .set_syscalls(Some(vec![rule]));
         let program = compile_for(Arch::ScmpArchX86_64, &profile).unwrap();
         let expected = ops.iter().all(|(index, op, value, two)| holds(*op, args[*index], *value, *two));
-        let number = lookup(x86_64::SYSCALLS)("read").unwrap();
+        let number = numbers::x86_64("read").unwrap();
         let judged = run(&program, AUDIT_ARCH_X86_64, number, args);
         prop_assert_eq!(judged, if expected { ALLOW } else { EPERM });
     }

@@ -3,15 +3,12 @@
 //! The compiler makes a binary search over ranges of numbers, not a list of comparisons: the kernel runs a filter
 //! once per system call number when it is loaded, so that a short path makes both loading and calling cheap.
 
-mod aarch64;
 mod always;
-mod arm;
 mod compile;
 mod docker;
+mod numbers;
 mod own;
 mod x32;
-mod x86;
-mod x86_64;
 
 pub(crate) use compile::{Program, compile, load};
 pub use docker::{ProfileError, read_profile};
