@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// Docker's clients on this machine, oldest first.
-pub(crate) const CLIENTS: [&str; 2] = ["/usr/bin/docker", "/usr/local/bin/docker"];
+/// Where Docker's clients may be installed, the oldest first.
+const CLIENTS: [&str; 2] = ["/usr/bin/docker", "/usr/local/bin/docker"];
 
 static NEXT_SUBNET: AtomicU8 = AtomicU8::new(1);
 
@@ -153,16 +153,9 @@ async fn request(socket: &Path, method: &str, path: &str, body: Bytes) -> (u16, 
     (status, value)
 }
 
-/// The clients that are installed; the others are reported.
+/// The clients that are installed. Without any, the test fails, because it would check nothing.
 pub(crate) fn clients() -> Vec<&'static str> {
-    CLIENTS
-        .into_iter()
-        .filter(|client| {
-            let is_there = Path::new(client).exists();
-            if !is_there {
-                eprintln!("skipped: {client} is not installed");
-            }
-            is_there
-        })
-        .collect()
+    let found: Vec<_> = CLIENTS.into_iter().filter(|client| Path::new(client).exists()).collect();
+    assert!(!found.is_empty(), "this test needs Docker's client at one of {CLIENTS:?}");
+    found
 }
