@@ -26,10 +26,10 @@ finish() {
 server=
 trap finish EXIT
 trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR
-# shellcheck source=../tests/it/checks.sh
-. "$repository/tests/it/checks.sh"
-# shellcheck source=../tests/it/far_stack.sh
-. "$repository/tests/it/far_stack.sh"
+# shellcheck source=../tests/it/harness/checks.sh
+. "$repository/tests/it/harness/checks.sh"
+# shellcheck source=../tests/it/clients/far_stack.sh
+. "$repository/tests/it/clients/far_stack.sh"
 socket=$SHOAL_PLAYGROUND/hosts/manager1/run/shoal.sock
 
 start_sshd() {
@@ -53,7 +53,7 @@ start_sshd() {
 # `row WHO WHAT COMMAND…`
 row() {
     local trips logins sent milliseconds
-    PATH=$work/client:$PATH timeout 1800 python3 "$repository/tests/it/delay.py" 100 "127.0.0.1:$port" figures -- "${@:3}"
+    PATH=$work/client:$PATH timeout 1800 python3 "$repository/tests/it/clients/delay.py" 100 "127.0.0.1:$port" figures -- "${@:3}"
     read -r trips logins sent _ milliseconds <figures
     echo "| $2 | $1 | $logins | $trips | $((sent / 1000)) | $((milliseconds / 1000)).$((milliseconds % 1000 / 100)) |" >&3
 }

@@ -26,8 +26,8 @@ socket() { echo unix://"$SHOAL_PLAYGROUND"/hosts/"$1"/run/shoal.sock; }
 on() { timeout 900 "$program" --host "$(socket "$1")" "${@:2}"; }
 shoal() { on manager1 "$@"; }
 inside() { "$program" playground exec "$@"; }
-# shellcheck source=../tests/it/checks.sh
-. "$repository/tests/it/checks.sh"
+# shellcheck source=../tests/it/harness/checks.sh
+. "$repository/tests/it/harness/checks.sh"
 soon_seconds=120 soon_pause=0.05
 is() { [ "$("${@:2}")" = "$1" ]; }
 scaled() { echo $((($1 * percent + 99) / 100)); }

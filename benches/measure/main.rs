@@ -41,7 +41,7 @@ mod agents;
 mod api;
 mod beside;
 mod busy;
-#[path = "../../tests/it/busybox.rs"]
+#[path = "../../tests/it/harness/busybox.rs"]
 #[expect(clippy::unwrap_used, reason = "shared with the tests; writes to memory only")]
 mod busybox;
 mod cluster;

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Runs at both boots of the guest that `cargo xtask guest reboot` makes: Debian with systemd, AppArmor and ufw.
-# shellcheck source-path=SCRIPTDIR/../it/scenes
-. ./prelude.sh
+# shellcheck source-path=SCRIPTDIR/../it/harness
+. ./scene.sh
 image=example/postgres
 
 step() { echo "guest: $*"; }

@@ -5,7 +5,7 @@ mod book;
 mod circles;
 mod errors;
 mod imports;
-mod profiles;
+mod lanes;
 mod promises;
 mod purity;
 mod traits;
@@ -320,7 +320,7 @@ fn no_file_is_too_long_to_read() {
 #[test]
 fn the_made_up_next_version_still_applies() {
     let mut apply = Command::new("git");
-    apply.args(["apply", "--check", "tests/it/next-version.patch"]).current_dir(root());
+    apply.args(["apply", "--check", "tests/it/upgrades/next-version.patch"]).current_dir(root());
     let output = apply.output().expect("git runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -1,6 +1,6 @@
 //! Keeps the promises of docs/reference/stability.md: a name that scripts and programs may rely on never disappears.
 //!
-//! `promised.txt` has those names. `SHOAL_UPDATE_GOLDEN=1 cargo xtask test release` adds the new ones, and removes none.
+//! `promised.txt` has those names. `SHOAL_UPDATE_GOLDEN=1 cargo xtask test released` adds the new ones, and removes none.
 
 #![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
 

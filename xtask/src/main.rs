@@ -30,7 +30,7 @@ use commands::{UNWIND, cargo, cargo_for_tests, example, root, run, without_packa
 use machine::{install, is_installed, require_root};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use suite::{LONG_PROFILE, Suite, Tests};
+use suite::{Suite, Tests};
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
@@ -40,12 +40,11 @@ usage: cargo xtask COMMAND
                    build the dashboard and the optimised `shoal`, and put it on the PATH; also the binaries that it
                    sends to servers of these architectures (on a Mac they are built in Docker)
   test             install what the tests need, build, and run a real test of every capability
-  test WORD…       the same for the tests with a WORD in their name, in whichever profile they are
-  test --profile NAME
-                   the same for a profile of .config/nextest.toml: data, access, availability, compatibility or long
-  long [FILTER…]   the profile `long`, one test at a time: more faults, heavy loads and other people's judges
+  test WORD…       the same for the tests with a WORD in their name, in whichever lane they are
+                   (`volumes::` names an area, which is a folder of tests/it)
+  long [FILTER…]   the lane `long`, one test at a time: more faults, heavy loads and other people's judges
   clients [FILTER…]
-                   the scenes of tests/it/scenes with today's Docker client, Compose and libraries (needs Go, or
+                   the scenes of tests/it/clients/scenes with today's Docker client, Compose and libraries (needs Go, or
                    ready programs in the variables that CONTRIBUTING.md names)
   escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
   soak [MINUTES] [SEED]
@@ -159,7 +158,7 @@ const PACKAGES: &[(&str, &str)] = &[
 /// What the machine of `guest` is made with, and what its backups need.
 const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod"), ("restic", "restic")];
-/// What the profiles of CI need besides.
+/// What the tests of CI need besides.
 const CI_PACKAGES: &[(&str, &str)] = &[
     ("knot", "knotd"),
     ("unbound", "unbound"),
@@ -211,8 +210,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let outcome = match words.as_slice() {
-        ["test"] => Tests::everyday().and_then(|tests| test(&tests)),
-        ["test", "--profile", name] => Tests::of_profile(name).and_then(|tests| test(&tests)),
+        ["test"] => test(&Tests::everyday()),
         ["test", words @ ..] if !words.iter().any(|word| word.starts_with('-')) => {
             test(&Tests::named(words))
         }
@@ -274,7 +272,7 @@ fn install_packages(further: &[(&str, &str)]) -> Result<()> {
     install(&[PACKAGES, &[DOCKER_PACKAGE], further].concat())
 }
 
-/// Runs `tests`, and installs only what the profiles that they are in need.
+/// Runs `tests`, and installs only what the lanes that they are in need.
 fn test(tests: &Tests) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
@@ -283,16 +281,16 @@ fn test(tests: &Tests) -> Result<()> {
         make_debian_root()?;
     }
     let mut command = suite.command(tests)?;
-    if suite.has(&tests.and(&Tests::of_profile(LONG_PROFILE)?))? {
+    if suite.has(&tests.and(&Tests::long()))? {
         command.envs(install_for_long()?);
-    } else if suite.has(&tests.without(&Tests::everyday()?))? {
+    } else if suite.has(&tests.without(&Tests::everyday()))? {
         install(CI_PACKAGES)?;
         command.envs(witnesses_for_ci(Vec::new())?);
     }
     run(&mut command)
 }
 
-/// Fetches the programs from outside of Debian that the profiles of CI need, and returns the environment in which the
+/// Fetches the programs from outside of Debian that the tests of CI need, and returns the environment in which the
 /// tests find them and `further` ones.
 fn witnesses_for_ci(mut further: Vec<PathBuf>) -> Result<Variables> {
     further.extend(proxy::rivals()?);
@@ -339,7 +337,7 @@ fn ci() -> Result<()> {
     // A run of their own, because all other tests use Debian's client. The second run's times are the ones that stay.
     let mut scenes = suite.command(&Tests::named(&[EVERYDAY_SCENES]))?;
     run(scenes.envs(clients).args(["--run-ignored", "only"]))?;
-    run(suite.command(&Tests::of_ci()?)?.envs(witnesses))
+    run(suite.command(&Tests::of_ci())?.envs(witnesses))
 }
 
 /// Runs both to their end. The error is that of the first, if it has one.
@@ -363,7 +361,7 @@ fn long(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
     let variables = install_for_long()?;
-    let tests = Tests::of_profile(LONG_PROFILE)?.and(&Tests::named(filters));
+    let tests = Tests::long().and(&Tests::named(filters));
     run(Suite::build()?.command_in_turn(&tests)?.envs(variables))
 }
 
@@ -371,7 +369,7 @@ fn clients(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(&[LONG_PACKAGES, CLIENT_PACKAGES].concat())?;
     let installed = clients::install_all()?;
-    let words = if filters.is_empty() { &["scenes::root_", "docker::root_"] } else { filters };
+    let words = if filters.is_empty() { &["::scenes::", "docker::root_"] } else { filters };
     run(Suite::build()?.command_in_turn(&Tests::named(words))?.envs(installed))
 }
 
@@ -380,7 +378,7 @@ fn upgrade(commit: Option<&str>) -> Result<()> {
     install_packages(&[])?;
     let suite = Suite::build()?;
     let mut variables = vec![("SHOAL_NEXT", upgrade::build_next()?)];
-    let mut tests = Tests::named(&["upgrade::root_"]);
+    let mut tests = Tests::named(&["upgrades::under_load::"]);
     match commit {
         Some(commit) => variables.push(("SHOAL_OLD", upgrade::build_commit(commit)?)),
         None => tests = tests.without(&Tests::named(&["root_an_older_cluster"])),

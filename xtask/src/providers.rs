@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-const NPM_PACKAGE: &str = "tests/it/stories/team/provider";
+const NPM_PACKAGE: &str = "tests/it/security/team/provider";
 const LOCK_FILE: &str = "package-lock.json";
 const KEYCLOAK_VERSION: &str = "26.4.0";
 

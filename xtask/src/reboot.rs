@@ -70,11 +70,11 @@ fn add_test(debian: &Path, deb: &Path) -> Result<()> {
     let test = debian.join("opt/test");
     fs::create_dir_all(&test)?;
     fs::copy(deb, test.join("shoal.deb"))?;
-    for script in ["guest/reboot.sh", "guest/apparmor.sh", "it/scenes/prelude.sh"] {
+    for script in
+        ["guest/reboot.sh", "guest/apparmor.sh", "it/harness/scene.sh", "it/harness/checks.sh"]
+    {
         run(Command::new("cp").arg(root().join("tests").join(script)).arg(&test))?;
     }
-    // The prelude reads this from the folder above its own.
-    fs::copy(root().join("tests/it/checks.sh"), debian.join("opt/checks.sh"))?;
     let recorder = test.join("postgres");
     fs::write(&recorder, RECORDER)?;
     fs::set_permissions(&recorder, fs::Permissions::from_mode(0o755))?;

@@ -1,23 +1,18 @@
 //! Builds the tests, chooses among them, and gives them to nextest.
 //!
-//! `.config/nextest.toml` sorts the tests into profiles, and says how many run at a time and for how long.
+//! A module `ci` or `long` in a test's path chooses its lane. `.config/nextest.toml` says how many
+//! tests run at a time, and for how long.
 
 use crate::commands::{UNWIND, cargo, cargo_for_tests, output, root, run, without_package};
 use crate::{tools, web};
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use std::process::Command;
 
 const NEXTEST_VERSION: &str = "0.9.132";
-const CONFIG: &str = ".config/nextest.toml";
 /// nextest's slots for each core. The configuration says how many of them a test takes.
 const SLOTS_PER_CORE: usize = 6;
 /// More clusters than this many cores carry would wait for the disk, and for locks of the kernel.
 const CORES_MAX: usize = 8;
-
-/// The profiles that CI runs and the README's command does not.
-const CI_PROFILES: [&str; 4] = ["data", "access", "availability", "compatibility"];
-/// The profile that runs every night.
-pub(crate) const LONG_PROFILE: &str = "long";
 
 /// A set of tests, in [nextest's language](https://nexte.st/docs/filtersets/).
 #[derive(Clone)]
@@ -34,38 +29,24 @@ impl Tests {
         each.reduce(|one, other| one.or(&other)).unwrap_or_else(Self::all)
     }
 
-    /// The tests of a profile. One that is also in `long` belongs only to that.
-    pub(crate) fn of_profile(name: &str) -> Result<Self> {
-        let listed = Self::listed_in(name)?;
-        if name == LONG_PROFILE {
-            return Ok(listed);
-        }
-        Ok(listed.without(&Self::listed_in(LONG_PROFILE)?))
-    }
-
-    fn listed_in(name: &str) -> Result<Self> {
-        let text = std::fs::read_to_string(root().join(CONFIG)).context(CONFIG)?;
-        let config = toml::de::DeTable::parse(&text).context(CONFIG)?;
-        let profile = config.get_ref().get("profile").and_then(|all| all.get_ref().get(name));
-        let filter = profile.and_then(|profile| profile.get_ref().get("default-filter"));
-        let Some(filter) = filter.and_then(|filter| filter.get_ref().as_str()) else {
-            bail!("there is no profile `{name}`: use {} or {LONG_PROFILE}", CI_PROFILES.join(", "));
-        };
-        Ok(Self(filter.to_owned()))
+    /// The tests of the README's command: those in neither `ci` nor `long`.
+    pub(crate) fn everyday() -> Self {
+        Self::of_ci().without(&Self::in_module("ci"))
     }
 
     /// The tests of CI.
-    pub(crate) fn of_ci() -> Result<Self> {
-        Ok(Self::all().without(&Self::of_profile(LONG_PROFILE)?))
+    pub(crate) fn of_ci() -> Self {
+        Self::all().without(&Self::long())
     }
 
-    /// The tests of the README's command: those that are in no profile.
-    pub(crate) fn everyday() -> Result<Self> {
-        let mut tests = Self::of_ci()?;
-        for name in CI_PROFILES {
-            tests = tests.without(&Self::listed_in(name)?);
-        }
-        Ok(tests)
+    /// The tests of `cargo xtask long`.
+    pub(crate) fn long() -> Self {
+        Self::in_module("long")
+    }
+
+    /// The tests that have a module of this name anywhere in their path.
+    fn in_module(name: &str) -> Self {
+        Self(format!("test(/(^|::){name}::/)"))
     }
 
     pub(crate) fn and(&self, other: &Self) -> Self {

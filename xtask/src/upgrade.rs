@@ -7,7 +7,7 @@ use std::process::Command;
 
 /// Turns the last commit into a made-up next version: one more feature level, and a field in a service, a task and a
 /// status.
-const NEXT_VERSION: &str = "tests/it/next-version.patch";
+const NEXT_VERSION: &str = "tests/it/upgrades/next-version.patch";
 
 /// Builds `commit`.
 pub(crate) fn build_commit(commit: &str) -> Result<PathBuf> {

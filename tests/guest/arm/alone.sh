@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Runs in the guest for ARM: containers, and a cluster of two hosts of the playground.
-. "${0%/*}/../../it/scenes/prelude.sh"
+. "${0%/*}/../../it/harness/scene.sh"
 . "${0%/*}/steps.sh"
 export SHOAL_PLAYGROUND=/var/tmp/playground
 export SHOAL_HOST=unix://$SHOAL_PLAYGROUND/hosts/manager1/run/shoal.sock

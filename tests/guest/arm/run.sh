@@ -6,7 +6,7 @@
 #   run.sh mixed BINARY NATIVE    mixed.sh: that second machine in a cluster with a host of this one
 #
 # BINARY is a `shoal` for ARM, and NATIVE one for this machine.
-. "${0%/*}/../../it/scenes/prelude.sh"
+. "${0%/*}/../../it/harness/scene.sh"
 set -o pipefail
 here=$(realpath "${0%/*}")
 binary=$(realpath "$2")
@@ -56,12 +56,11 @@ END
 make_disk() {
     local files=$work/files
     cp -a "$root" "$files"
-    mkdir -p "$files"/{dev,proc,sys,run,tmp,root,var/tmp,usr/local/bin,opt/tests/{guest,it/scenes}}
+    mkdir -p "$files"/{dev,proc,sys,run,tmp,root,var/tmp,usr/local/bin,opt/tests/{guest,it/harness}}
     cp -a "$kernel/lib/modules" "$files/lib"
     cp "$binary" "$files/usr/local/bin/shoal"
     cp -r "$here" "$files/opt/tests/guest"
-    cp "$here/../../it/checks.sh" "$files/opt/tests/it"
-    cp "$here/../../it/scenes/prelude.sh" "$files/opt/tests/it/scenes"
+    cp "$here"/../../it/harness/{checks,scene}.sh "$files/opt/tests/it/harness"
     pack_image "$root/bin/busybox" "$files/root/arm64.tar"
     pack_image "$armhf/bin/busybox" "$files/root/armhf.tar"
     mkfs.ext4 -q -F -b 4096 -d "$files" "$work/disk" 16G >/dev/null

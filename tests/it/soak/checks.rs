@@ -3,9 +3,9 @@
 use super::processes::{Role, processes};
 use super::writers::Writers;
 use super::{LEDGERS, hosts, logs, managers, shared_dir};
-use crate::crashes::{Kernel, names};
+use crate::daemon::crashes::{Kernel, names};
+use crate::harness::netcheck::{self, get};
 use crate::harness::{TestCluster, within};
-use crate::netcheck::{self, get};
 use serde_json::Value;
 use shoal_playground::Host;
 use std::collections::BTreeSet;

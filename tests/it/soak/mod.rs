@@ -5,13 +5,14 @@
 
 mod checks;
 mod disks;
+mod endurance;
 mod faults;
 mod harm;
 mod histories;
 mod processes;
 mod writers;
 
-use crate::flow;
+use crate::harness::flow;
 use crate::harness::{TestCluster, eventually, with_cluster};
 use disks::Disks;
 use faults::Faults;
@@ -179,7 +180,7 @@ impl Journal {
                 ("services.json", "/services"),
                 ("containers.json", "/containers/json?all=1"),
             ] {
-                let answer = crate::netcheck::get(host, path).await;
+                let answer = crate::harness::netcheck::get(host, path).await;
                 std::fs::write(kept(name), answer.map_or_else(|e| e, |json| format!("{json:#}")))
                     .unwrap();
             }

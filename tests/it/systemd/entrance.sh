@@ -15,14 +15,14 @@ outside() { desk "$@"; }
 background() { desk "${@:2}" >>"$1.log" 2>&1 & }
 soon() { eventually "$@"; }
 has() { says "$@"; }
-. "$here/../stories/providers.sh"
+. "$here/../entrance/providers.sh"
 name_server example.org
 shoal cert config --dns-server 10.98.0.254:5353 --dns-key shoal:tsig --dns-wait 0s
 for number in 1 2 3; do shoal ingress address m$number 10.98.0.$number; done
 shoal ingress update --balancer-delay 2s
 shoal ingress dns enable --ttl 5s
 eventually says 10.98.0.3 lookup shop.example.org A
-background visits python3 "$here/../stories/new_connections.py" $$ 10.98.0.254 10.98.0.{1,2,3}
+background visits python3 "$here/../entrance/new_connections.py" $$ 10.98.0.254 10.98.0.{1,2,3}
 visitors=$!
 all_are() { prints 'true true true ' shoal ingress inspect -f "{{range .Nodes}}{{.$1}} {{end}}"; }
 eventually all_are Balanced

@@ -53,50 +53,6 @@ const CREDENTIALS: [&str; 6] = [
     "Authorization: Basic YW5uOnNlY3JldA==\r\nToken: yes\r\n",
 ];
 
-#[test]
-fn proxy_never_serves_what_traefik_refuses() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let tasks = Tasks::start(|head, wire| {
-        let password = head.get("authorization").map_or("", |_| "Password: seen\r\n");
-        wire.answer(200, &format!("Task: {}\r\n{password}", head.get("task")?), head.target());
-        Some(())
-    });
-    let auth = Tasks::start(|head, wire| {
-        wire.answer(if head.get("token").is_some() { 200 } else { 401 }, "", "");
-        Some(())
-    });
-    let mut site = Site::new(tasks.port);
-    let file = traefik_labels::file(site.dir.path().to_str().unwrap());
-    let traefik = Traefik::start(site.dir.path(), &file);
-    let mut generator = Generator::new(number("SEED", 1), tasks.port, auth.port);
-    let mut served = [0, 0];
-    for round in 0..number("ROUNDS", 15) {
-        let cases = Vec::from_iter(
-            (0..CASES_PER_ROUND).map(|at| generator.case(&format!("c{round}x{at}"))),
-        );
-        traefik.read(&site, &cases, round);
-        let translation = translate(&cases, &file);
-        serve(&mut site, &translation, auth.port);
-        for case in &cases {
-            let mut theirs = Visitor::new(&site, &case.host, [traefik.http, traefik.https]);
-            let mut ours = Visitor::new(&site, &case.host, [site.http, site.https]);
-            for _ in 0..REQUESTS_PER_CASE {
-                let request = Request::generate(&mut generator);
-                let answers = [theirs.ask(&request), ours.ask(&request)];
-                if let Err(fault) = judge(&answers, case, &translation) {
-                    panic!("{fault}\n{request:?}\n{answers:#?}\n{}", describe(case, &translation));
-                }
-                for (count, answer) in served.iter_mut().zip(&answers) {
-                    *count += usize::from(answer.get("task").is_some());
-                }
-            }
-        }
-    }
-    let [theirs, ours] = served;
-    println!("Traefik has served {theirs} requests, and the proxy {ours} of them");
-    assert!(ours * 4 > theirs && theirs > 100, "too little is served for a verdict: {served:?}");
-}
-
 fn judge(
     [theirs, ours]: &[Message; 2],
     case: &Case,
@@ -344,4 +300,59 @@ fn docker_api(target: &str, services: &str) -> String {
         _ => json!({"Version": "27.0.0", "ApiVersion": "1.47"}),
     };
     answer.to_string()
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn proxy_never_serves_what_traefik_refuses() {
+        let number =
+            |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+        let tasks = Tasks::start(|head, wire| {
+            let password = head.get("authorization").map_or("", |_| "Password: seen\r\n");
+            wire.answer(200, &format!("Task: {}\r\n{password}", head.get("task")?), head.target());
+            Some(())
+        });
+        let auth = Tasks::start(|head, wire| {
+            wire.answer(if head.get("token").is_some() { 200 } else { 401 }, "", "");
+            Some(())
+        });
+        let mut site = Site::new(tasks.port);
+        let file = traefik_labels::file(site.dir.path().to_str().unwrap());
+        let traefik = Traefik::start(site.dir.path(), &file);
+        let mut generator = Generator::new(number("SEED", 1), tasks.port, auth.port);
+        let mut served = [0, 0];
+        for round in 0..number("ROUNDS", 15) {
+            let cases = Vec::from_iter(
+                (0..CASES_PER_ROUND).map(|at| generator.case(&format!("c{round}x{at}"))),
+            );
+            traefik.read(&site, &cases, round);
+            let translation = translate(&cases, &file);
+            serve(&mut site, &translation, auth.port);
+            for case in &cases {
+                let mut theirs = Visitor::new(&site, &case.host, [traefik.http, traefik.https]);
+                let mut ours = Visitor::new(&site, &case.host, [site.http, site.https]);
+                for _ in 0..REQUESTS_PER_CASE {
+                    let request = Request::generate(&mut generator);
+                    let answers = [theirs.ask(&request), ours.ask(&request)];
+                    if let Err(fault) = judge(&answers, case, &translation) {
+                        panic!(
+                            "{fault}\n{request:?}\n{answers:#?}\n{}",
+                            describe(case, &translation)
+                        );
+                    }
+                    for (count, answer) in served.iter_mut().zip(&answers) {
+                        *count += usize::from(answer.get("task").is_some());
+                    }
+                }
+            }
+        }
+        let [theirs, ours] = served;
+        println!("Traefik has served {theirs} requests, and the proxy {ours} of them");
+        assert!(
+            ours * 4 > theirs && theirs > 100,
+            "too little is served for a verdict: {served:?}"
+        );
+    }
 }

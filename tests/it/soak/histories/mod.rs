@@ -32,30 +32,6 @@ const WATCHERS: [usize; 3] = [10, 11, 12];
 /// Each manager must have served this many reads, this many writes and this many lines of a watch.
 const SERVED_MIN: usize = 20;
 
-#[test]
-fn root_reads_writes_and_watches_keep_their_promises_under_faults() {
-    let length =
-        Duration::from_secs(number_from("SHOAL_HISTORY_SECONDS").unwrap_or(SECONDS_DEFAULT));
-    let seed = number_from("SHOAL_HISTORY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
-    let journal = Journal::new(seed);
-    journal.note(&format!("SHOAL_HISTORY_SECONDS={} SHOAL_HISTORY_SEED={seed}", length.as_secs()));
-    with_disks(3, 0, async |test| {
-        let history = Arc::new(History::new());
-        let run = async {
-            record_under_faults(test, &history, &journal, length, seed).await;
-            if let Verdict::Wrong(why) = judge(&history, &journal.dir, "history") {
-                panic!("{why}");
-            }
-            enough_has_happened(test, &history, &journal);
-        };
-        if let Err(panic) = AssertUnwindSafe(run).catch_unwind().await {
-            history.save(&journal.dir.join("history.jsonl"));
-            journal.fail(test, seed, panic).await;
-        }
-    });
-    std::fs::remove_dir_all(&journal.dir).unwrap();
-}
-
 async fn record_under_faults(
     test: &mut TestCluster,
     history: &Arc<History>,
@@ -122,4 +98,34 @@ fn enough_has_happened(test: &TestCluster, history: &History, journal: &Journal)
     journal.note(&format!("{refused} writes were refused, and {unknown} have an unknown outcome"));
     assert!(refused > 0, "no write met a newer version");
     assert!(unknown > 0, "no fault hit a write");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn root_reads_writes_and_watches_keep_their_promises_under_faults() {
+        let length =
+            Duration::from_secs(number_from("SHOAL_HISTORY_SECONDS").unwrap_or(SECONDS_DEFAULT));
+        let seed =
+            number_from("SHOAL_HISTORY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+        let journal = Journal::new(seed);
+        journal
+            .note(&format!("SHOAL_HISTORY_SECONDS={} SHOAL_HISTORY_SEED={seed}", length.as_secs()));
+        with_disks(3, 0, async |test| {
+            let history = Arc::new(History::new());
+            let run = async {
+                record_under_faults(test, &history, &journal, length, seed).await;
+                if let Verdict::Wrong(why) = judge(&history, &journal.dir, "history") {
+                    panic!("{why}");
+                }
+                enough_has_happened(test, &history, &journal);
+            };
+            if let Err(panic) = AssertUnwindSafe(run).catch_unwind().await {
+                history.save(&journal.dir.join("history.jsonl"));
+                journal.fail(test, seed, panic).await;
+            }
+        });
+        std::fs::remove_dir_all(&journal.dir).unwrap();
+    }
 }

@@ -10,61 +10,6 @@ use tokio::time::timeout;
 
 const KEY: &str = "a";
 
-#[test]
-fn root_the_judge_finds_a_stale_read_a_lost_write_and_a_watch_that_goes_back() {
-    with_cluster(3, 0, async |test| {
-        let create = "svc create -d --no-resolve-image --replicas 0 --label value=0";
-        test.shoal("manager1", &format!("{create} --name {KEY} busybox")).await;
-        let history = Arc::new(History::new());
-        let (leader, follower) = (test.leader("manager1").await, test.follower().await);
-        let connected = Client::new(0, test.cluster().host(&leader).unwrap(), &history);
-        let cut_off = Client::new(1, test.cluster().host(&follower).unwrap(), &history);
-        let read =
-            async || eventually("a read", async || or_retry(connected.read(KEY).await)).await;
-
-        // The follower has the first value when its cable is pulled, and never hears of the second.
-        eventually("the follower has the service", async || or_retry(peek(&cut_off).await)).await;
-        test.cluster().switch.set_cable(&follower, false).await.unwrap();
-        eventually("a write is acknowledged", async || {
-            let outcome = connected.write(&read().await).await;
-            or_retry(outcome.filter(|outcome| *outcome == Outcome::Acknowledged))
-        })
-        .await;
-        let newest = read().await;
-        let verdict = judge(&history, test.dir(), "honest");
-        assert!(matches!(verdict, Verdict::Correct), "{verdict:?}");
-
-        // This client answers a read from the watch of the manager that is cut off.
-        let start = history.now();
-        let stale = peek(&cut_off).await.unwrap();
-        assert!(stale.version < newest.register.version, "{stale:?} is not stale");
-        cut_off.record(start, Event::Read(stale.clone()));
-        expect_wrong(&history, test.dir(), "stale-read", "is not linearizable");
-        assert!(test.dir().join("stale-read.html").exists());
-        history.entries.lock().pop();
-
-        // This one passes the same answer on as the next line of a stream that was already further.
-        let further = peek(&connected).await.unwrap();
-        for event in [Event::Connected, Event::Shown(further), Event::Shown(stale)] {
-            cut_off.record(history.now(), event);
-        }
-        expect_wrong(&history, test.dir(), "watch", "goes back");
-        history.entries.lock().pop();
-
-        // A write through the manager that is cut off goes nowhere. That is correct, until its client calls it a success.
-        assert_eq!(cut_off.write(&newest).await, Some(Outcome::Unknown));
-        read().await;
-        let verdict = judge(&history, test.dir(), "unknown-write");
-        assert!(matches!(verdict, Verdict::Correct), "{verdict:?}");
-        for entry in history.entries.lock().iter_mut().filter(|entry| entry.manager == follower) {
-            if let Event::Write { outcome, .. } = &mut entry.event {
-                *outcome = Outcome::Acknowledged;
-            }
-        }
-        expect_wrong(&history, test.dir(), "lost-write", "is not linearizable");
-    });
-}
-
 /// The register as the manager's own store has it, which a new watch shows first.
 async fn peek(client: &Client) -> Option<Register> {
     let first = async {
@@ -88,4 +33,65 @@ fn expect_wrong(history: &History, dir: &Path, name: &str, words: &str) {
     let verdict = judge(history, dir, name);
     let is_found = matches!(&verdict, Verdict::Wrong(text) if text.contains(words));
     assert!(is_found, "{name}: expected `{words}`, but the verdict is {verdict:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn root_the_judge_finds_a_stale_read_a_lost_write_and_a_watch_that_goes_back() {
+        with_cluster(3, 0, async |test| {
+            let create = "svc create -d --no-resolve-image --replicas 0 --label value=0";
+            test.shoal("manager1", &format!("{create} --name {KEY} busybox")).await;
+            let history = Arc::new(History::new());
+            let (leader, follower) = (test.leader("manager1").await, test.follower().await);
+            let connected = Client::new(0, test.cluster().host(&leader).unwrap(), &history);
+            let cut_off = Client::new(1, test.cluster().host(&follower).unwrap(), &history);
+            let read =
+                async || eventually("a read", async || or_retry(connected.read(KEY).await)).await;
+
+            // The follower has the first value when its cable is pulled, and never hears of the second.
+            eventually("the follower has the service", async || or_retry(peek(&cut_off).await))
+                .await;
+            test.cluster().switch.set_cable(&follower, false).await.unwrap();
+            eventually("a write is acknowledged", async || {
+                let outcome = connected.write(&read().await).await;
+                or_retry(outcome.filter(|outcome| *outcome == Outcome::Acknowledged))
+            })
+            .await;
+            let newest = read().await;
+            let verdict = judge(&history, test.dir(), "honest");
+            assert!(matches!(verdict, Verdict::Correct), "{verdict:?}");
+
+            // This client answers a read from the watch of the manager that is cut off.
+            let start = history.now();
+            let stale = peek(&cut_off).await.unwrap();
+            assert!(stale.version < newest.register.version, "{stale:?} is not stale");
+            cut_off.record(start, Event::Read(stale.clone()));
+            expect_wrong(&history, test.dir(), "stale-read", "is not linearizable");
+            assert!(test.dir().join("stale-read.html").exists());
+            history.entries.lock().pop();
+
+            // This one passes the same answer on as the next line of a stream that was already further.
+            let further = peek(&connected).await.unwrap();
+            for event in [Event::Connected, Event::Shown(further), Event::Shown(stale)] {
+                cut_off.record(history.now(), event);
+            }
+            expect_wrong(&history, test.dir(), "watch", "goes back");
+            history.entries.lock().pop();
+
+            // A write through the manager that is cut off goes nowhere. That is correct, until its client calls it a success.
+            assert_eq!(cut_off.write(&newest).await, Some(Outcome::Unknown));
+            read().await;
+            let verdict = judge(&history, test.dir(), "unknown-write");
+            assert!(matches!(verdict, Verdict::Correct), "{verdict:?}");
+            for entry in history.entries.lock().iter_mut().filter(|entry| entry.manager == follower)
+            {
+                if let Event::Write { outcome, .. } = &mut entry.event {
+                    *outcome = Outcome::Acknowledged;
+                }
+            }
+            expect_wrong(&history, test.dir(), "lost-write", "is not linearizable");
+        });
+    }
 }

@@ -27,46 +27,6 @@ const TIME_MAX: Duration = Duration::from_secs(20);
 const TRIALS: usize = 20;
 
 #[test]
-fn the_proxy_does_what_traefik_and_caddy_agree_on() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let bench = Bench::start();
-    let mut generator = Generator::new(number("SEED", 1));
-    let mut faults = BTreeMap::new();
-    let mut unused = BTreeSet::from_iter(ACCEPTED.iter().map(|(name, _)| *name));
-    let start = Instant::now();
-    let is_bounded = std::env::var("CASES").is_err();
-    for done in 0..number("CASES", CASES) {
-        if is_bounded && done >= CASES_MIN && start.elapsed() > TIME_MAX {
-            println!("there was time for only {done} cases");
-            break;
-        }
-        let case = generator.case();
-        let mut unexplained = || {
-            let mut differences = bench.differences(&case);
-            differences.retain(|difference| {
-                let entry = ACCEPTED.iter().find(|(_, applies)| applies(&case, difference));
-                entry.map(|(name, _)| unused.remove(name)).is_none()
-            });
-            differences
-        };
-        let mut lasting = unexplained();
-        for _ in 1..TRIALS {
-            let again = if lasting.is_empty() { Vec::new() } else { unexplained() };
-            lasting.retain(|difference| again.contains(difference));
-        }
-        for Difference { aspect, theirs, ours } in lasting {
-            let [theirs, ours] = [theirs, ours].map(|seen| format!("{:.80}", format!("{seen:?}")));
-            faults.insert(format!("{aspect}: the rivals {theirs}, the proxy {ours}"), case.clone());
-        }
-    }
-    let report =
-        String::from_iter(faults.iter().map(|(fault, case)| format!("{fault}\n  {case:?}\n")));
-    assert!(faults.is_empty(), "{report}");
-    // Some depend on which packet comes first.
-    println!("these accepted differences have not shown: {unused:?}");
-}
-
-#[test]
 fn the_book_explains_each_accepted_difference() {
     let page = include_str!("../../../../../docs/reference/proxy.md");
     for (name, _) in ACCEPTED {
@@ -156,4 +116,53 @@ impl Bench {
 
 fn status(view: &View) -> &str {
     view.get("client status").map_or(NO_STATUS, String::as_str)
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn the_proxy_does_what_traefik_and_caddy_agree_on() {
+        let number =
+            |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+        let bench = Bench::start();
+        let mut generator = Generator::new(number("SEED", 1));
+        let mut faults = BTreeMap::new();
+        let mut unused = BTreeSet::from_iter(ACCEPTED.iter().map(|(name, _)| *name));
+        let start = Instant::now();
+        let is_bounded = std::env::var("CASES").is_err();
+        for done in 0..number("CASES", CASES) {
+            if is_bounded && done >= CASES_MIN && start.elapsed() > TIME_MAX {
+                println!("there was time for only {done} cases");
+                break;
+            }
+            let case = generator.case();
+            let mut unexplained = || {
+                let mut differences = bench.differences(&case);
+                differences.retain(|difference| {
+                    let entry = ACCEPTED.iter().find(|(_, applies)| applies(&case, difference));
+                    entry.map(|(name, _)| unused.remove(name)).is_none()
+                });
+                differences
+            };
+            let mut lasting = unexplained();
+            for _ in 1..TRIALS {
+                let again = if lasting.is_empty() { Vec::new() } else { unexplained() };
+                lasting.retain(|difference| again.contains(difference));
+            }
+            for Difference { aspect, theirs, ours } in lasting {
+                let [theirs, ours] =
+                    [theirs, ours].map(|seen| format!("{:.80}", format!("{seen:?}")));
+                faults.insert(
+                    format!("{aspect}: the rivals {theirs}, the proxy {ours}"),
+                    case.clone(),
+                );
+            }
+        }
+        let report =
+            String::from_iter(faults.iter().map(|(fault, case)| format!("{fault}\n  {case:?}\n")));
+        assert!(faults.is_empty(), "{report}");
+        // Some depend on which packet comes first.
+        println!("these accepted differences have not shown: {unused:?}");
+    }
 }

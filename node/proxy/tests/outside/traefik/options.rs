@@ -1,7 +1,7 @@
 //! The real Traefik as the judge of the labels for request headers, CORS, compression, rate limits, HTTPS to the task and
 //! pages for errors.
 
-use super::{Traefik, describe, serve, translate};
+use super::{CASES_PER_ROUND, Traefik, describe, serve, translate};
 use crate::route_options::{ANN, fetch, secure_task};
 use crate::site::{Site, Tasks, tcp};
 use crate::traefik_labels::{self, Case};
@@ -59,44 +59,6 @@ const REQUESTS: [(&str, &str, &str); 12] = [
     ("OPTIONS", "/", "Origin: https://a.test\r\n"),
     ("GET", "/", ANN),
 ];
-
-#[test]
-fn options_of_labels_do_what_they_do_in_traefik() {
-    let tasks = Tasks::start(answer);
-    let (secure_port, _) = secure_task();
-    let mut site = Site::new(tasks.port);
-    let file = traefik_labels::file(site.dir.path().to_str().unwrap());
-    let traefik = Traefik::start(site.dir.path(), &file);
-    let cases = CHAINS.iter().enumerate().map(|(number, chain)| {
-        let secure_port = (number == CHAINS.len() - 1).then_some(secure_port);
-        case(&format!("o{number}"), chain, tasks.port, secure_port)
-    });
-    let cases = Vec::from_iter(cases);
-    let mut differences = Vec::new();
-    for (round, cases) in (0..).zip(cases.chunks(super::CASES_PER_ROUND)) {
-        traefik.read(&site, cases, round);
-        let translation = translate(cases, &file);
-        serve(&mut site, &translation, tasks.port);
-        for case in cases {
-            for (method, path, headers) in REQUESTS {
-                let request =
-                    format!("{method} {path} HTTP/1.1\r\nHost: {}\r\n{headers}\r\n", case.host);
-                let [theirs, ours] = [traefik.https, site.https].map(|port| {
-                    facts(&fetch(&mut site.secure(tcp(1, port), &case.host, "http/1.1"), &request))
-                });
-                assert!(
-                    !ours[0].contains("404") || path.starts_with("/404"),
-                    "{}",
-                    describe(case, &translation)
-                );
-                if theirs != ours {
-                    differences.push(format!("{request}Traefik: {theirs:?}\nShoal:   {ours:?}\n"));
-                }
-            }
-        }
-    }
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
-}
 
 /// Says in a header what the task has seen.
 fn answer(head: &Message, wire: &mut Wire) -> Option<()> {
@@ -161,4 +123,50 @@ fn service(name: &str, lines: &[String]) -> ServiceSpec {
     );
     labels.insert("traefik.enable".to_owned(), "true".to_owned());
     ServiceSpec { name: name.to_owned(), labels, ..ServiceSpec::default() }
+}
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn options_of_labels_do_what_they_do_in_traefik() {
+        let tasks = Tasks::start(answer);
+        let (secure_port, _) = secure_task();
+        let mut site = Site::new(tasks.port);
+        let file = traefik_labels::file(site.dir.path().to_str().unwrap());
+        let traefik = Traefik::start(site.dir.path(), &file);
+        let cases = CHAINS.iter().enumerate().map(|(number, chain)| {
+            let secure_port = (number == CHAINS.len() - 1).then_some(secure_port);
+            case(&format!("o{number}"), chain, tasks.port, secure_port)
+        });
+        let cases = Vec::from_iter(cases);
+        let mut differences = Vec::new();
+        for (round, cases) in (0..).zip(cases.chunks(CASES_PER_ROUND)) {
+            traefik.read(&site, cases, round);
+            let translation = translate(cases, &file);
+            serve(&mut site, &translation, tasks.port);
+            for case in cases {
+                for (method, path, headers) in REQUESTS {
+                    let request =
+                        format!("{method} {path} HTTP/1.1\r\nHost: {}\r\n{headers}\r\n", case.host);
+                    let [theirs, ours] = [traefik.https, site.https].map(|port| {
+                        facts(&fetch(
+                            &mut site.secure(tcp(1, port), &case.host, "http/1.1"),
+                            &request,
+                        ))
+                    });
+                    assert!(
+                        !ours[0].contains("404") || path.starts_with("/404"),
+                        "{}",
+                        describe(case, &translation)
+                    );
+                    if theirs != ours {
+                        differences
+                            .push(format!("{request}Traefik: {theirs:?}\nShoal:   {ours:?}\n"));
+                    }
+                }
+            }
+        }
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
+    }
 }

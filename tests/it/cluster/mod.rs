@@ -1,0 +1,14 @@
+//! Members and managers: joining and leaving, lost hosts, and the way back from a lost quorum.
+
+mod damaged_logs;
+mod distance;
+mod failover;
+mod leaving;
+mod long_log;
+mod membership;
+mod outage_log;
+mod outages;
+mod recovery;
+mod settings;
+mod shutdown;
+mod side_by_side;

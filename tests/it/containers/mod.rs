@@ -1,0 +1,9 @@
+//! Single containers: their flags, limits, files, logs and terminals.
+
+mod copies;
+pub(crate) mod flags;
+mod limits;
+mod log_drivers;
+mod recreate;
+mod stubborn;
+mod terminals;

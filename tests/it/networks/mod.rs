@@ -1,0 +1,14 @@
+//! Networks on one machine and across hosts, observed with real traffic.
+
+mod attachments;
+mod bridges;
+mod cuts;
+mod cycles;
+pub(crate) mod flows;
+mod host_ports;
+mod ipv6;
+mod mtu;
+mod names;
+pub(crate) mod overlay;
+mod reach;
+mod redis;

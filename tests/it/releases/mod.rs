@@ -1,0 +1,10 @@
+//! New versions of services and stacks: deployments, updates, canaries and rollbacks.
+
+mod deployments;
+mod release_table;
+mod rollbacks;
+mod rollouts;
+mod stacks;
+mod update_faults;
+pub(crate) mod updates;
+mod whole_stack;

@@ -1,0 +1,129 @@
+# shellcheck shell=bash
+# The table of releases. Each argument names a second version of a site that has no setting but its route. The sites are
+# released side by side under steady load, and each must end by itself with the right version.
+#
+# It prints for each site the failed requests, and the seconds from the changed line to the new answer and to the
+# command's end. `REPLICAS` is the number of each site's tasks.
+. "${0%/*}/../harness/story.sh"
+rows=("$@")
+nodes='manager1 worker1'
+soon_seconds=240
+shoal() { timeout 400 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
+
+# `program KIND` prints the program of a version.
+program() {
+    local serve="trap exit TERM; httpd -f -p 80 -h /www & wait"
+    case $1 in
+        first | good | migration-fails) echo "$serve" ;;
+        slow-to-start) echo "sleep 12; $serve" ;;
+        answers-503-at-first)
+            echo "cd /www; sed -i 's/500 Broken/503 Loading/' cgi-bin/index.cgi; mv index.html later"
+            echo "(sleep 8; mv later index.html) & $serve"
+            ;;
+        exits-at-once) echo 'exit 1' ;;
+        exits-after-3s) echo 'httpd -p 80 -h /www; sleep 3; exit 1' ;;
+        never-listens) echo 'trap exit TERM; sleep 3600 & wait' ;;
+        # The first process of a container ignores a signal for which it has no handler.
+        ignores-sigterm) echo 'exec httpd -f -p 80 -h /www' ;;
+        answers-500) echo "rm /www/index.html; $serve" ;;
+    esac
+}
+
+# `write ROW KIND VERSION` writes the sources of a site. Without its page, the server answers with `error.cgi`.
+write() {
+    mkdir -p "$1"
+    echo "$3" >"$1/index.html"
+    program "$2" >"$1/run"
+    printf '#!/bin/sh\nprintf "HTTP/1.0 500 Broken\\r\\n\\r\\n"\n' >"$1/error.cgi"
+    chmod +x "$1/error.cgi"
+    printf '%s\n' 'FROM busybox' 'COPY error.cgi /www/cgi-bin/index.cgi' 'COPY index.html run /www/' \
+        'CMD ["sh", "/www/run"]' >"$1/Dockerfile"
+    cat >"$1/compose.yaml" <<END
+services:
+  web:
+    build: .
+    x-routes: [$1.localhost:80]
+    deploy: {replicas: $REPLICAS}
+END
+    [ "$1" = migration-fails ] || return 0
+    cat >>"$1/compose.yaml" <<END
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate:
+    build: .
+    command: grep -x 1 /www/index.html
+  worker:
+    build: .
+END
+}
+
+deploy() { (cd "$1" && shoal deploy); }
+answer() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 20 --cacert root.pem "https://$1.localhost/"; }
+# The versions in the running tasks of a service.
+versions() { (set -o pipefail; everywhere within "$1" cat /www/index.html | grep . | sort -u); }
+
+# `side_by_side FUNCTION` calls it for all rows at once, and fails if any of the calls does.
+side_by_side() {
+    local row job jobs=()
+    for row in "${rows[@]}"; do
+        "$1" "$row" &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job"; done
+}
+
+first_release() {
+    # Only the version that is stopped can ignore its stop signal.
+    if [ "$1" = ignores-sigterm ]; then write "$1" "$1" 1; else write "$1" first 1; fi
+    deploy "$1" >"$1.said" 2>&1 || { cat "$1.said" >&2; false; }
+    grep -qF "https://$1.localhost" "$1.said"
+}
+
+second_release() {
+    local code=0
+    this_moment >"$1.began"
+    write "$1" "$1" 2
+    deploy "$1" >"$1.said" 2>&1 || code=$?
+    echo $code >"$1.code"
+    this_moment >"$1.ended"
+}
+
+# `expect ROW EXIT_CODE VERSION`
+expect() {
+    is "$2" cat "$1.code" || { cat "$1.said" >&2; false; }
+    soon is "$3" versions "$1_web"
+    soon is "$REPLICAS/$REPLICAS" replicas "$1_web"
+    is "$3" answer "$1"
+}
+
+side_by_side first_release
+soon trust
+for row in "${rows[@]}"; do soon is 1 answer "$row"; done
+
+nsenter --net="$NETNS/manager1" python3 "${0%/*}/../harness/visitors.py" $$ "${rows[@]}" 8>&- 9<&- &
+visitors=$!
+for row in "${rows[@]}"; do soon test -s "$row.visits"; done
+side_by_side second_release
+for row in "${rows[@]}"; do
+    case $row in
+        good | slow-to-start | answers-503-at-first | ignores-sigterm) expect "$row" 0 2 ;;
+        migration-fails) expect "$row" 1 1; soon is 1 versions "${row}_worker" ;;
+        *) expect "$row" 1 1 ;;
+    esac
+done
+touch enough
+wait $visitors
+
+for row in "${rows[@]}"; do
+    awk -v row="$row" -v began="$(cat "$row.began")" -v ended="$(cat "$row.ended")" '
+        $2 != 200 { failed++ }
+        $3 == 2 && !seen { seen = sprintf("%.1f s", $1 - began) }
+        END { printf "%-16s %4d of %4d requests failed; new answer: %s; ended: %.1f s\n", row, failed, NR, seen ? seen : "never", ended - began }
+    ' "$row.visits" >&2
+done
+# Only a version that has served can have failed a request.
+for row in "${rows[@]}"; do
+    case $row in
+        exits-after-3s | answers-500) ;;
+        *) no_match -v '^[^ ]* 200 ' "$row.visits" ;;
+    esac
+done

@@ -1,0 +1,32 @@
+//! A stack is deployed, changed and taken back as a whole.
+
+use crate::harness::story::tell;
+use crate::harness::with_cluster;
+
+mod ci {
+    use super::*;
+
+    #[test]
+    fn root_deploy_finds_the_project_names_its_releases_and_says_only_what_changes() {
+        with_cluster(1, 1, async |test| tell(test, "releases/deploy", &[]).await);
+    }
+
+    #[test]
+    fn root_a_stack_goes_back_as_a_whole_and_keeps_its_guards_and_secrets() {
+        with_cluster(1, 0, async |test| tell(test, "releases/whole_stack going_back", &[]).await);
+    }
+
+    #[test]
+    fn root_the_canary_of_a_stack_is_aborted_or_promoted_as_a_whole() {
+        with_cluster(1, 0, async |test| tell(test, "releases/whole_stack canary", &[]).await);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn root_a_stack_is_deployed_changed_pruned_and_removed() {
+        with_cluster(3, 2, async |test| tell(test, "releases/stack", &[]).await);
+    }
+}

@@ -1,0 +1,11 @@
+//! Who reaches what, and what a hostile container, node or user can do.
+
+mod access;
+pub(crate) mod authority;
+mod escape;
+mod hostile;
+pub(crate) mod identities;
+mod inputs;
+mod isolation;
+mod read_only;
+mod team;

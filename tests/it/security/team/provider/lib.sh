@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# Providers of OpenID Connect on manager1's loopback, with certificates from an authority of their own.
+. "${BASH_SOURCE%/*}/../lib.sh"
+repository=$(realpath "${BASH_SOURCE%/*}/../../../../..")
+unset HTTPS_PROXY https_proxy ALL_PROXY all_proxy
+
+started=()
+# shellcheck disable=SC2154 # The trap assigns it.
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || tail -n 20 ./*.log >&2; kill "${started[@]}" 2>/dev/null; exit $failed' EXIT
+# `background NAME COMMAND…` runs a command until the story ends, with its output in NAME.log.
+background() { nsenter --net="$NETNS/manager1" "${@:2}" >"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
+ask_provider() { remote curl -fsS --cacert provider-ca.pem "$@"; }
+
+new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
+openssl req -x509 "${new_key[@]}" -keyout provider-ca.key -out provider-ca.pem -subj /CN=authority 2>/dev/null
+openssl req -x509 "${new_key[@]}" -keyout tls.key -out tls.pem -subj /CN=provider -CA provider-ca.pem -CAkey provider-ca.key \
+    -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:false 2>/dev/null
+
+# server.js says which provider has which port.
+start_oidc_provider() {
+    : "${SHOAL_OIDC_PROVIDER:?cargo xtask test installs it}"
+    background provider node "$repository/tests/it/security/team/provider/server.js" "https://$port_address/"
+    soon ask_provider https://127.0.0.1:9443/.well-known/openid-configuration
+}
+
+# `post PATH JSON CURL_FLAG…` asks a route of a login, as a stranger.
+post() { api "/shoal/v1/login/$1" -H 'Content-Type: application/json' -d "$2" "${@:3}"; }
+field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }

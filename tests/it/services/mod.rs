@@ -1,0 +1,11 @@
+//! Services and their tasks: settings, placement, probes, secrets and jobs.
+
+mod automation;
+mod everyday;
+mod hardware;
+mod maintenance;
+mod one_offs;
+mod placement;
+mod probes;
+mod secrets;
+mod tunnels;

@@ -1,0 +1,54 @@
+//! Hours of releases and requests, in which nothing may grow. The scripts are `endurance.sh` and `endurance.py`.
+
+use crate::harness::story::play;
+use crate::harness::with_hosts;
+use std::path::Path;
+use std::process::{Command, Output};
+
+const MINUTES_DEFAULT: &str = "120";
+
+#[test]
+#[ignore = "takes two hours: cargo xtask endurance"]
+fn root_hours_of_releases_leave_memory_descriptors_and_disks_flat() {
+    let minutes = std::env::var("SHOAL_ENDURANCE_MINUTES");
+    let verdict =
+        judged("endurance", &format!("{} 150", minutes.as_deref().unwrap_or(MINUTES_DEFAULT)));
+    assert!(verdict.status.success(), "see the lines that begin with FAILED");
+}
+
+/// Plays the story with these arguments, and judges its samples. They stay in a file of that name below `target`.
+fn judged(name: &str, arguments: &str) -> Output {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    std::fs::create_dir_all(folder).unwrap();
+    let samples = folder.join(format!("{name}.jsonl"));
+    println!("the samples are in {}", samples.display());
+    with_hosts(2, 1, &["--image-keep-hours", "0"], async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(3).await;
+        let variables = [("SAMPLES", samples.display().to_string())];
+        play(test, &format!("soak/endurance {arguments}"), &variables).await;
+    });
+    let judge = concat!(env!("CARGO_MANIFEST_DIR"), "/it/soak/endurance.py");
+    let verdict = Command::new("python3").args([judge, "judge"]).arg(samples).output().unwrap();
+    print!("{}", String::from_utf8_lossy(&verdict.stdout));
+    eprint!("{}", String::from_utf8_lossy(&verdict.stderr));
+    verdict
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn root_planted_leaks_are_found() {
+        let verdict = judged("planted-leaks", "0 18 leaky");
+        assert!(!verdict.status.success());
+        let text = String::from_utf8(verdict.stdout).unwrap();
+        let grows = |name: &str| text.contains(&format!("FAILED {name}: grows"));
+        for name in
+            ["daemon memory KiB", "daemon descriptors", "disk containers KiB", "kernel links"]
+        {
+            assert!(grows(&format!("manager2 {name}")), "{name}");
+        }
+        assert!(!grows("manager1 daemon descriptors") && !grows("manager1 kernel links"));
+    }
+}

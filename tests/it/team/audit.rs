@@ -1,8 +1,0 @@
-//! The audit log.
-
-use super::story::story;
-
-#[test]
-fn root_the_audit_log_has_every_action_and_no_payload_and_outlasts_floods_crashes_and_outages() {
-    story(1, 1, "audit");
-}
