@@ -4,9 +4,9 @@ use crate::network::{SimulatedLink, addr};
 use crate::world::World;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal_manager::store::State;
 use shoal_model::control::{ControlRequest, Request, Response};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_store::State;
 use shoal_transport::{CallError, Expect, call};
 use std::time::Duration;
 

@@ -9,12 +9,12 @@ use crate::stacks::{self, StackWatch};
 use crate::volumes::watch::{self as volumes, VolumeWatch};
 use crate::world::{CANDIDATES, NODES, World};
 use shoal_manager::netfeed;
-use shoal_manager::store::{State, check_invariants};
 use shoal_model::spec::OnPartition;
 use shoal_model::{
     Availability, ClusterSpec, NodeRole, NodeState, ServiceId, ServiceMode, Task, TaskId,
     TaskState, Timestamp,
 };
+use shoal_store::{State, check_invariants};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Time and ids from the simulation.
 
 use shoal_agent::AgentClock;
-use shoal_manager::consensus::WallClock;
-use shoal_manager::rules::IdSource;
 use shoal_model::Timestamp;
+use shoal_rules::IdSource;
+use shoal_store::consensus::WallClock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;

@@ -5,8 +5,8 @@ use crate::milestone::Milestone;
 use crate::world::{CANDIDATES, World};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
-use shoal_manager::store::State;
 use shoal_model::{NodeRole, RaftNodeId};
+use shoal_store::State;
 use std::path::{Path, PathBuf};
 
 /// The bytes of a segment's head, and of its first frame at least.

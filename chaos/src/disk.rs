@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::AgentDisk;
 use shoal_agent::disk::DiskError;
-use shoal_manager::raft::{Disk, DiskFile};
+use shoal_raft::{Disk, DiskFile};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,11 +4,11 @@ use crate::api::Api;
 use crate::milestone::Milestone;
 use crate::world::World;
 use rand::RngExt as _;
-use shoal_manager::store::State;
 use shoal_model::NodeId;
 use shoal_model::control::request::{ChangeEntrance, LeaveEntrance};
 use shoal_model::entrance::{EntranceChange, Standing};
 use shoal_model::netstate::NetState;
+use shoal_store::State;
 use std::time::Duration;
 
 /// How long a node stays out of service, and how long the user then waits.

@@ -5,11 +5,11 @@ use crate::milestone::Milestone;
 use crate::specs;
 use crate::world::{LEAVER, World};
 use rand::RngExt as _;
-use shoal_manager::rules::task::in_rotation;
-use shoal_manager::store::State;
 use shoal_model::control::request::{CreateService, GetService, RebalanceServices, RemoveService};
 use shoal_model::placement::{Move, Rebalance};
 use shoal_model::{ServiceId, ServiceMode, TaskId, TaskState};
+use shoal_rules::task::in_rotation;
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 /// Spread over two nodes, these need two moves.

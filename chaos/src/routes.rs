@@ -4,11 +4,11 @@
 
 use crate::milestone::Milestone;
 use crate::world::World;
-use shoal_manager::store::State;
 use shoal_model::ingress::INGRESS_LABEL;
 use shoal_model::netstate::{EndpointId, NetState};
 use shoal_model::route::RouteKey;
 use shoal_model::{NodeRole, ServiceId, TaskId, TaskState};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 /// Each route, with the service that it leads to.

@@ -8,7 +8,6 @@ use crate::api::Api;
 use crate::milestone::Milestone;
 use crate::specs;
 use crate::world::World;
-use shoal_manager::store::State;
 use shoal_model::control::request::{
     DeployStack, GetStack, RemoveService, RemoveStack, RollBackStack, StageStack,
 };
@@ -19,6 +18,7 @@ use shoal_model::stack::{
     StackVersion,
 };
 use shoal_model::{DeploymentId, Service, ServiceMode, ServiceSpec};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 const EDITION_LABEL: &str = "edition";

@@ -7,10 +7,10 @@ use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::AgentHandle;
 use shoal_daemon::Lifecycle;
 use shoal_manager::ManagerHandle;
-use shoal_manager::consensus::Leadership;
-use shoal_manager::store::State;
 use shoal_model::cluster::UnlockKey;
 use shoal_model::{Labels, NodeId, NodeRole, RaftNodeId, ServiceId};
+use shoal_store::State;
+use shoal_store::consensus::Leadership;
 use shoal_transport::{Identity, IdentityHandle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -277,7 +277,7 @@ impl World {
     }
 
     /// The members of Raft according to a node's manager. None if that does not run.
-    pub(crate) fn members(&self, number: u64) -> Vec<shoal_manager::consensus::Member> {
+    pub(crate) fn members(&self, number: u64) -> Vec<shoal_store::consensus::Member> {
         self.manager(number).map(|manager| manager.consensus().members()).unwrap_or_default()
     }
 

@@ -1,19 +1,19 @@
 //! The dependencies that all parts of a manager share, and linearizable reads and writes through them.
 
 use crate::claims::Budgets;
-use crate::consensus::{Consensus, ProposeError, WallClock};
 use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
 use crate::providers::Providers;
 use crate::registries::Registries;
-use crate::rules::access::Gate;
-use crate::rules::ingress_ports::Standings;
-use crate::rules::{Failure, IdSource};
-use crate::store::{State, Store};
 use crate::volume_feeds::VolumeFeeds;
 use shoal_model::Author;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_model::condition::Condition;
+use shoal_rules::access::Gate;
+use shoal_rules::ingress_ports::Standings;
+use shoal_rules::{Failure, IdSource};
+use shoal_store::consensus::{Consensus, ProposeError, WallClock};
+use shoal_store::{State, Store};
 use shoal_transport::IdentityHandle;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The leader's loop that keeps the set of ingress nodes in service. `rules::entrance` has its decisions.
+//! The leader's loop that keeps the set of ingress nodes in service. `shoal_rules::entrance` has its decisions.
 //!
 //! While anything follows that set, each ingress node is asked every second whether its proxy serves. Whether a node is
 //! dead is left to its heartbeats, except where they say nothing: after the leader has changed, and while the node's
@@ -7,17 +7,17 @@
 
 use crate::context::Context;
 use crate::netfeed::NetFeeds;
-use crate::rules::entrance::{self, Evidence, Verdict};
-use crate::rules::ingress_ports::Standings;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{self, Jobs, Reconciler};
-use crate::store::{Change, State};
 use futures_util::FutureExt as _;
 use shoal_model::command::ObjectKey;
 use shoal_model::entrance::{Entrance, Fault, Member};
 use shoal_model::ingress_check::{CheckProxy, ConnectToIngress, PROXY_TIMEOUT, ProxyCheck};
 use shoal_model::route::RouteTls;
 use shoal_model::{Node, NodeId, NodeState, Timestamp};
+use shoal_rules::entrance::{self, Evidence, Verdict};
+use shoal_rules::ingress_ports::Standings;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, State};
 use shoal_transport::query::Nodes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

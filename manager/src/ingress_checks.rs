@@ -5,14 +5,14 @@
 use crate::conditions::is_reported_closed;
 use crate::context::Context;
 use crate::netfeed::is_ingress_node;
-use crate::rules::ingress_ports::{NodeWatch, Standings};
-use crate::rules::records;
 use crate::runner;
-use crate::store::State;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use shoal_model::ingress_check::{CheckIngress, ConnectToIngress, IngressCheck};
 use shoal_model::query::NodeQuery as _;
 use shoal_model::{NodeId, NodeState};
+use shoal_rules::ingress_ports::{NodeWatch, Standings};
+use shoal_rules::records;
+use shoal_store::State;
 use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
 //! What the leader has concluded from the requests of routes. `loops::judge` writes it, and it lives in memory only.
 
-use crate::rules::judge::{Alarms, Verdicts};
 use shoal_model::ServiceId;
 use shoal_model::survey::Score;
+use shoal_rules::judge::{Alarms, Verdicts};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 

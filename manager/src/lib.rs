@@ -1,18 +1,12 @@
-//! The manager role: Raft, the replicated store, the control API, the control loops, the dispatcher and the certificate
+//! The manager role: the control API, the control loops, the dispatcher and the certificate
 //! authority.
 //!
 //! Every manager keeps a copy of the store, and the leader alone makes decisions. A decision is a function from a view
 //! of the store to new Raft entries. `manager` wires all parts together around one `Context`.
 //!
-//! # Storing
-//!
-//! * `raft` has the log, elections, members and snapshots, on top of openraft. That library's types stay inside the
-//!   module, and the formats on disk and on the wire use types of our own (`raft/wire.rs`). `raft/roster.rs` decides
-//!   whose messages are accepted. The other modules reach Raft only through the trait in `consensus`.
-//! * `store` has the `State` in persistent maps with indexes, so a consistent view costs O(1). Watchers get changes
-//!   through a bounded queue. Applying an entry does no I/O, reads no clock, draws no random number, does not depend on
-//!   hash order and never panics. A bad entry causes a `Rejection`, which is the same on every manager. Each kind of
-//!   object has a `Table` and a file in `store/kinds/`; docs/explanations/raft-and-store.md says how to add one.
+//! Three crates lie below this one: [`shoal_store`] has the state, [`shoal_raft`] replicates it,
+//! and [`shoal_rules`] has the decisions. Entries are proposed only through the trait in
+//! [`shoal_store::consensus`].
 //!
 //! # Answering users
 //!
@@ -23,13 +17,7 @@
 //!
 //! # Deciding
 //!
-//! * [`rules`] has the decisions, as pure functions that import only the store. `control` and `loops` both call them, and
-//!   `loops` never imports `control`.
-//! * `rules::deployment` has the decisions about a stack. A new version of a stack is validated on a copy of the store,
-//!   and then committed in one entry. The stack records what its deployment does to each service, so that any leader can
-//!   take the deployment back.
-//! * `rules::allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. A store that
-//!   still matches the view accepts any allocation that was computed from it.
+//! * `control` and `loops` both call the rules, and `loops` never imports `control`.
 //! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop, the enforcer and the
 //!   reaper. Each is a pure function of a view. They never call each other.
 //! * `runner` runs those loops, and also the ones for certificates, alerts, automation and roles. A loop runs only on the
@@ -39,7 +27,7 @@
 //!   (docs/explanations/task-model.md).
 //! * `loops::forecast` runs the loops on a copy of the store, to show a user what a change would do.
 //! * `loops::rebalancer` replaces one running task at a time, and stops none before its successor has proved itself.
-//! * `loops::judge` surveys the proxies while a release is judged or a route has failures, and `rules::judge` draws the
+//! * `loops::judge` surveys the proxies while a release is judged or a route has failures, and `shoal_rules::judge` draws the
 //!   conclusions. These reach the orchestrator and the conditions through `judgements`, in memory. Only the sums behind a
 //!   verdict are stored.
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code therefore takes
@@ -62,7 +50,7 @@
 //! * `netfeed` sends each node its part of the network state, and tracks which version all nodes have applied. It
 //!   stores nothing, and its work does not grow with the number of nodes times the number of services. The updates that
 //!   a node receives always add up to the full `netfeed::view`.
-//! * `entrance_checks` keeps the set of ingress nodes that are in service, by the rules in `rules::entrance`. It asks
+//! * `entrance_checks` keeps the set of ingress nodes that are in service, by the rules in `shoal_rules::entrance`. It asks
 //!   nothing and writes nothing until a user has set up something that follows this set, or a load balancer shows up.
 //! * `images` knows which node has which image. It decides who may get an image, who fetches it from the registry,
 //!   which copies stay, and what a local prune must leave. It stores nothing, and the bytes of images never pass
@@ -77,16 +65,6 @@
 //!
 //! `loops::volume_stream` sends each node its orders about volumes and receives its reports, which `volume_feeds` holds.
 //! `loops::volumes` drives operations, standby copies, backups and failover.
-//!
-//! * The store lets the holder of a volume change only together with a new epoch, and only while no task can write to
-//!   it. It assigns no second writer to a volume that has one.
-//! * `rules/volumes/group.rs` finds the volumes that must be copied and restored as of the same instant, such as those of
-//!   one database.
-//! * `rules/volumes/failover.rs` decides both whether to fail over and whether failover is shown as armed, so the two
-//!   can't disagree.
-//! * `rules/volumes/stamps.rs` compares the store's records with what nodes find on their disks.
-//! * `rules/volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it turns them off
-//!   explicitly.
 //!
 //! # Certificates and roles
 //!
@@ -120,7 +98,6 @@ pub mod ca_server;
 mod certificates;
 pub mod claims;
 pub mod conditions;
-pub mod consensus;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
@@ -137,16 +114,13 @@ pub mod netfeed;
 pub mod nodes;
 pub mod providers;
 mod quorum;
-pub mod raft;
 mod records;
 pub mod registries;
 pub mod role_manager;
-pub mod rules;
 mod runner;
 mod single_use;
-pub mod store;
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
+#[cfg(test)]
+mod testing;
 pub mod volume_feeds;
 
 pub use alerts::{SendError, post_signed};

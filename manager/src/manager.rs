@@ -30,19 +30,12 @@ use crate::alerts::QuorumAlerts;
 use crate::automation::{self, Sources};
 use crate::ca_server::CaServer;
 use crate::conditions::lost_quorum;
-use crate::consensus::{Consensus, Leadership, ProposeError, WallClock};
 use crate::context::Context;
 use crate::control::ControlApi;
 use crate::dispatcher::Dispatcher;
 use crate::images::Tracker;
 use crate::loops;
-use crate::raft::{
-    Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, Restart, StartError, Timing,
-    require_log,
-};
 use crate::role_manager::RoleManager;
-use crate::rules::IdSource;
-use crate::store::{Entity, State, Store, WatchItem, role_now};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use member::{Joining, MemberRecord};
@@ -54,6 +47,13 @@ use shoal_model::control::{RenewRequest, Response as _};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, ClusterSpec, NodeId, RaftNodeId};
+use shoal_raft::{
+    Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, Restart, StartError, Timing,
+    require_log,
+};
+use shoal_rules::IdSource;
+use shoal_store::consensus::{Consensus, Leadership, ProposeError, WallClock};
+use shoal_store::{Entity, State, Store, WatchItem, role_now};
 use shoal_transport::Connector;
 use shoal_transport::query::Nodes;
 use std::net::SocketAddr;
@@ -368,7 +368,7 @@ impl ManagerHandle {
     }
 
     /// How the disk of its Raft log has behaved.
-    pub fn sync_stats(&self) -> crate::raft::SyncStats {
+    pub fn sync_stats(&self) -> shoal_raft::SyncStats {
         self.parts.raft.sync_stats()
     }
 

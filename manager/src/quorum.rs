@@ -1,10 +1,10 @@
 //! Explains a quorum that is lost, or that a change of members would lose.
 
-use crate::consensus::Member;
 use futures_util::future::join_all;
 use shoal_model::NodeId;
 use shoal_model::control::{WatchEvent, WatchRequest};
 use shoal_model::rpc::{Method, RpcError};
+use shoal_store::consensus::Member;
 use shoal_transport::{Connector, Expect};
 use std::time::Duration;
 

@@ -1,14 +1,13 @@
-//! Support for tests: a consensus of one in memory, a clock and ids that repeat. Not in the release binary: it needs the
-//! feature `testing`, which only dev-dependencies turn on.
+//! Support for tests: a consensus of one in memory, a clock and ids that repeat.
 
-use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
-use crate::rules::IdSource;
-use crate::store::Store;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{RaftNodeId, Timestamp, Version};
+use shoal_rules::IdSource;
+use shoal_store::Store;
+use shoal_store::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -17,16 +16,16 @@ use tokio::sync::watch;
 
 /// A clock that stands still until it is moved.
 #[derive(Debug, Default)]
-pub struct ManualClock(AtomicI64);
+pub(crate) struct ManualClock(AtomicI64);
 
 impl ManualClock {
     /// Starts at `now`.
-    pub const fn new(now: Timestamp) -> Self {
+    pub(crate) const fn new(now: Timestamp) -> Self {
         Self(AtomicI64::new(now.0))
     }
 
     /// Moves on.
-    pub fn advance(&self, by: Duration) {
+    pub(crate) fn advance(&self, by: Duration) {
         let next = self.now().plus(by);
         self.0.store(next.0, Ordering::Relaxed);
     }
@@ -40,11 +39,11 @@ impl WallClock for ManualClock {
 
 /// Ids that count up.
 #[derive(Debug, Default)]
-pub struct CountingIds(AtomicU64);
+pub(crate) struct CountingIds(AtomicU64);
 
 impl CountingIds {
     /// The first id is one more than `last`.
-    pub const fn after(last: u64) -> Self {
+    pub(crate) const fn after(last: u64) -> Self {
         Self(AtomicU64::new(last))
     }
 }
@@ -56,7 +55,7 @@ impl IdSource for CountingIds {
 }
 
 /// A consensus of one member in memory: proposals are applied at once. Failures are given in advance.
-pub struct LocalConsensus {
+pub(crate) struct LocalConsensus {
     store: Store,
     clock: Arc<dyn WallClock>,
     index: Mutex<u64>,
@@ -67,7 +66,7 @@ pub struct LocalConsensus {
 
 /// Whether a proposal that fails takes effect nevertheless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Applied {
+pub(crate) enum Applied {
     /// It does, and only the answer is lost.
     Yes,
     /// It does not.
@@ -76,7 +75,7 @@ pub enum Applied {
 
 impl LocalConsensus {
     /// Leads over `store` in term 1, without members.
-    pub fn new(store: Store, clock: Arc<dyn WallClock>) -> Self {
+    pub(crate) fn new(store: Store, clock: Arc<dyn WallClock>) -> Self {
         let index = store.view().version().0;
         Self {
             store,
@@ -89,12 +88,12 @@ impl LocalConsensus {
     }
 
     /// Changes who leads.
-    pub fn set_leadership(&self, leadership: Leadership) {
+    pub(crate) fn set_leadership(&self, leadership: Leadership) {
         self.leadership.send_replace(leadership);
     }
 
     /// The next proposal that has no failure yet fails with `error`.
-    pub fn fail_next(&self, error: ProposeError, applied: Applied) {
+    pub(crate) fn fail_next(&self, error: ProposeError, applied: Applied) {
         self.failures.lock().push_back((error, applied));
     }
 

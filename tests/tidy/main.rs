@@ -6,8 +6,8 @@ mod circles;
 mod errors;
 mod imports;
 mod lanes;
+mod layers;
 mod promises;
-mod purity;
 mod traits;
 
 use serde_json::Value;
@@ -38,9 +38,30 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-overlay-net", &["shoal-model"]),
     ("shoal-proxy", &["shoal-model"]),
     ("shoal-traefik", &["shoal-model", "shoal-units"]),
+    ("shoal-store", &["shoal-scheduler", "shoal-traefik", "shoal-model"]),
+    ("shoal-raft", &["shoal-store", "shoal-transport", "shoal-model"]),
+    (
+        "shoal-rules",
+        &[
+            "shoal-store",
+            "shoal-http",
+            "shoal-scheduler",
+            "shoal-traefik",
+            "shoal-transport",
+            "shoal-model",
+        ],
+    ),
     (
         "shoal-manager",
-        &["shoal-http", "shoal-scheduler", "shoal-traefik", "shoal-transport", "shoal-model"],
+        &[
+            "shoal-raft",
+            "shoal-rules",
+            "shoal-store",
+            "shoal-http",
+            "shoal-scheduler",
+            "shoal-transport",
+            "shoal-model",
+        ],
     ),
     ("shoal-tree", &["shoal-model"]),
     ("shoal-dockerfile", &["shoal-tree", "shoal-model"]),
@@ -142,6 +163,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-http",
             "shoal-engine",
             "shoal-manager",
+            "shoal-raft",
+            "shoal-rules",
+            "shoal-store",
             "shoal-overlay-net",
             "shoal-transport",
             "shoal-model",
@@ -186,6 +210,12 @@ const PLAYGROUND_USERS: &[&str] = &["shoal-host", "shoal-tests", "shoal-chaos"];
 const PURE: &[(&str, &[&str])] = &[
     ("shoal-model", &[ATOMIC_FILE, SPAWN, BACKOFF, "tokio", "rand", "nix", "libc"]),
     ("shoal-scheduler", &[ATOMIC_FILE, SPAWN, BACKOFF, "tokio", "rand", "nix", "libc", "tracing"]),
+    // The store takes only channels from tokio, for its watchers.
+    ("shoal-store", &[ATOMIC_FILE, SPAWN, BACKOFF, "rand", "getrandom", "ring", "nix", "libc"]),
+    (
+        "shoal-rules",
+        &[ATOMIC_FILE, SPAWN, BACKOFF, "tokio", "rand", "getrandom", "ring", "nix", "libc"],
+    ),
 ];
 
 fn root() -> PathBuf {
@@ -267,7 +297,7 @@ fn pure_crates_have_no_clock_no_chance_and_no_io() {
 fn raft_library_stays_inside_the_manager() {
     for (name, dependencies) in dependencies() {
         if dependencies.contains("openraft") {
-            assert!(["shoal-manager", "shoal-chaos"].contains(&name.as_str()), "{name}");
+            assert_eq!(name, "shoal-raft");
         }
         if dependencies.contains("actix") {
             assert_eq!(name, "shoal-engine");

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 /// One line of each is changed: the text of its first error.
 const EDITED: [&str; 3] =
-    ["model/src/id.rs", "manager/src/raft/error.rs", "node/engine/src/error.rs"];
+    ["model/src/id.rs", "manager/src/manager/recovery.rs", "node/engine/src/error.rs"];
 
 /// Measures `others`, then `HEAD`.
 pub(crate) fn measure(others: &[&str]) -> Result<()> {

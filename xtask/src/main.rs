@@ -203,6 +203,9 @@ const FAST: &[&str] = &[
     "shoal-formats",
     "shoal-scheduler",
     "shoal-transport",
+    "shoal-store",
+    "shoal-raft",
+    "shoal-rules",
     "shoal-manager",
 ];
 
@@ -490,7 +493,7 @@ fn workflows() -> Result<()> {
 fn bench(name: &str, further: &[&str]) -> Result<()> {
     let package = match name {
         "scheduler" => "shoal-scheduler",
-        "raft" => "shoal-manager",
+        "raft" => "shoal-raft",
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"

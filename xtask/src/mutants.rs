@@ -22,7 +22,14 @@ pub(crate) fn mutants(minutes: &str, flags: &[&str]) -> Result<()> {
     command.arg(tools::rust_program("cargo-mutants", VERSION)?);
     command.args(["mutants", "--shuffle", "--output", "target"]).args(flags);
     if !flags.contains(&"--package") {
-        command.args(["--package", "shoal-model", "--package", "shoal-manager"]);
+        command.args([
+            "--package",
+            "shoal-model",
+            "--package",
+            "shoal-store",
+            "--package",
+            "shoal-rules",
+        ]);
     }
     command.env("CARGO", cargo(&[]).get_program()).env("CARGO_INCREMENTAL", "1");
     // A failure is all that counts here, so it need not be made smaller.

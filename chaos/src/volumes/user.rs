@@ -6,7 +6,6 @@ use crate::milestone::Milestone;
 use crate::specs;
 use crate::world::{CANDIDATES, LEAVER, Outage, World, host};
 use rand::RngExt as _;
-use shoal_manager::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
     BackUpVolume, CancelVolumeOperation, CreateSecret, CreateService, ReplaceVolumeData,
@@ -15,6 +14,7 @@ use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{BackupPolicy, CopyPolicy, Repository, Retention, Source, VolumePolicy};
 use shoal_model::{Labels, OperationId, SecretId, ServiceId, ServiceMode, ServiceSpec, Volume};
+use shoal_store::State;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

@@ -1,8 +1,8 @@
 //! Lets the databases write, and checks that no volume has two writers or loses a write.
 
 use crate::world::World;
-use shoal_manager::store::State;
 use shoal_model::{Task, Volume, VolumeId};
+use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

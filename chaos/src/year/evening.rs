@@ -2,13 +2,13 @@
 
 use super::shop::{SHOP, WEB_REPLICAS};
 use crate::world::World;
-use shoal_manager::consensus::WallClock as _;
-use shoal_manager::store::{State, check_invariants};
 use shoal_model::access::CredentialKind;
 use shoal_model::condition::Severity;
 use shoal_model::schedule::RunState;
 use shoal_model::stack::DeploymentState;
 use shoal_model::{NodeState, Timestamp};
+use shoal_store::consensus::WallClock as _;
+use shoal_store::{State, check_invariants};
 use std::fmt::Debug;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The sizes of everything that is kept, on each evening, and whether they have grown.
 
 use crate::world::World;
-use shoal_manager::store::snapshot;
 use shoal_model::codec;
+use shoal_store::snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

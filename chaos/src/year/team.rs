@@ -5,7 +5,6 @@ use super::evening::{DAY, NODES, OWNER, TOKEN_DAYS, token_name};
 use super::shop::{Release, SHOP, unique};
 use crate::api::Api;
 use crate::world::World;
-use shoal_manager::store::State;
 use shoal_model::access::{
     CredentialDigest, CredentialKind, Grant, IdentityKind, NewCredential, Role,
 };
@@ -19,6 +18,7 @@ use shoal_model::control::request::{
 use shoal_model::id::SilenceId;
 use shoal_model::stack::{DeployOptions, Item};
 use shoal_model::{Cluster, DeploymentId, IdentityId, NodeRole, NodeState};
+use shoal_store::State;
 use std::time::Duration;
 
 const PREVIEW_LIFETIME_MS: u64 = 3 * 24 * 3_600 * 1_000;

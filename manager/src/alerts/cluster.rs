@@ -2,11 +2,11 @@
 
 use super::notifier::{Notifier, RETRY_PERIOD, Sender};
 use crate::context::Context;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, State};
 use shoal_model::alert::Receiver;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, State};
 
 /// Sends receivers the conditions of the cluster. Every pass looks at all of them.
 pub(crate) struct ClusterAlerts(Notifier);

@@ -3,12 +3,12 @@
 use super::send::SendError;
 use super::sightings::{Key, Sightings, key};
 use crate::conditions::ended;
-use crate::rules::IdSource;
-use crate::store::State;
 use shoal_model::Timestamp;
 use shoal_model::alert::{Alert, Message, Outbox, ReceiverSpec, Silence, Transition, Trouble};
 use shoal_model::condition::{Condition, Severity};
 use shoal_model::id::MessageId;
+use shoal_rules::IdSource;
+use shoal_store::State;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

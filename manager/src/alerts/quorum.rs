@@ -6,12 +6,12 @@
 use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
 use crate::conditions::lost_quorum::leader;
 use crate::context::Context;
-use crate::raft::{Disk, RaftHandle};
-use crate::store::State;
 use shoal_model::alert::{Form, Outbox, Receiver};
 use shoal_model::condition::Condition;
 use shoal_model::id::ReceiverId;
 use shoal_model::{NodeId, codec};
+use shoal_raft::{Disk, RaftHandle};
+use shoal_store::State;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,6 @@
 //! One signed request to a receiver.
 
 use super::forms::{Content, Sender, content};
-use crate::store::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
@@ -12,6 +11,7 @@ use shoal_http::{Client, Payload, Proxies, Request, RequestError, Trust};
 use shoal_model::Timestamp;
 use shoal_model::alert::{Form, Message, ReceiverSpec};
 use shoal_model::error::{chain, printable};
+use shoal_store::State;
 use std::error::Error as _;
 use std::time::Duration;
 

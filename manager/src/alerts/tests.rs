@@ -6,7 +6,6 @@ use super::outbox::{
 };
 use super::send::{SendError, send, signature};
 use super::sightings::{Sightings, key};
-use crate::store::State;
 use crate::testing::CountingIds;
 use base64::Engine as _;
 use http::StatusCode;
@@ -18,6 +17,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
 use shoal_model::id::{MessageId, SilenceId};
 use shoal_model::{Meta, ServiceId, Timestamp};
+use shoal_store::State;
 use std::time::Duration;
 
 #[test]

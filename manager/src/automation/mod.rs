@@ -16,14 +16,14 @@ mod sources;
 pub(crate) use sources::Sources;
 
 use crate::context::Context;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{self, Jobs, Reconciler};
-use crate::store::{Change, State};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_model::ServiceId;
 use shoal_model::automation::Autoscale;
 use shoal_model::command::ObjectKey;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

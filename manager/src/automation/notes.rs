@@ -1,11 +1,11 @@
 //! Tells the user of problems and of their end, without a write for every attempt.
 
 use crate::context::Context;
-use crate::rules::Failure;
-use crate::rules::service::written;
-use crate::store::State;
 use shoal_model::automation::{Automation, Note};
 use shoal_model::{Service, ServiceId};
+use shoal_rules::Failure;
+use shoal_rules::service::written;
+use shoal_store::State;
 use std::time::Duration;
 
 /// The least time before one problem replaces another. A registry may word each of its errors differently.

@@ -4,16 +4,16 @@ use super::decision::{Report, Round, Scale, Scaler};
 use super::notes::{self, Field, News};
 use super::sources::Sources;
 use crate::context::Context;
-use crate::rules::Failure;
-use crate::rules::service::written;
-use crate::rules::task::serves;
-use crate::store::State;
 use futures_util::{StreamExt as _, stream};
 use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::spec::MountKind;
 use shoal_model::{
     NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
 };
+use shoal_rules::Failure;
+use shoal_rules::service::written;
+use shoal_rules::task::serves;
+use shoal_store::State;
 use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

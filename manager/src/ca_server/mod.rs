@@ -7,13 +7,10 @@
 #[cfg(test)]
 mod tests;
 
-use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::issuer::{IssueError, Issuer};
 use crate::role_manager::manager_peers;
-use crate::rules::{Effect, Failure, rpc_error};
 use crate::single_use;
-use crate::store::{State, role_now};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::cluster::{JoinSecret, Redacted, RootRotation, SingleUseToken};
 use shoal_model::command::{Object, StoreAction};
@@ -24,6 +21,9 @@ use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Availability, Cluster, Meta, Node, NodeId, NodeRole, NodeSpec, NodeStatus, Timestamp,
 };
+use shoal_rules::{Effect, Failure, rpc_error};
+use shoal_store::consensus::Leadership;
+use shoal_store::{State, role_now};
 use shoal_transport::ca::{SigningRequest, Subject};
 use shoal_transport::token::secrets_match;
 use shoal_transport::{CallError, Connector, Expect, Peer, RpcStream, StreamError, call};

@@ -3,13 +3,13 @@
 use super::order::Attempt;
 use super::{objects, plan};
 use crate::context::Context;
-use crate::rules::{IdSource, Moment, Pass, records};
 use crate::runner::{Jobs, Reconciler};
-use crate::store::{Change, Entity, State};
 use futures_util::FutureExt as _;
 use shoal_model::certificate::{Certificate, Source};
 use shoal_model::route::RouteTls;
 use shoal_model::{CertificateId, Timestamp};
+use shoal_rules::{IdSource, Moment, Pass, records};
+use shoal_store::{Change, Entity, State};
 use shoal_transport::ca::site::Site;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

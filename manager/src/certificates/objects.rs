@@ -2,11 +2,11 @@
 
 use super::settings::issuers_write;
 use super::{plan, wildcard};
-use crate::rules::{IdSource, Pass};
-use crate::store::State;
 use shoal_model::certificate::{AcmeSettings, Certificate, Issued, Issuers, Source};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{CertificateId, Meta, Timestamp, Version, level};
+use shoal_rules::{IdSource, Pass};
+use shoal_store::State;
 use shoal_transport::ca::site::{self, Site, SiteError};
 use std::collections::BTreeSet;
 

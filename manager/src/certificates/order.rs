@@ -10,7 +10,6 @@ use super::settings::issuers_write;
 use super::web::{self, Web};
 use crate::context::Context;
 use crate::providers::{roots, secret_key};
-use crate::store::State;
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
     ExternalAccountKey, Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
@@ -23,6 +22,7 @@ use shoal_model::certificate::{
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::{Timestamp, Version, error};
+use shoal_store::State;
 use shoal_transport::ca::site::{self, Site};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! What each certificate needs, and when. These functions do no I/O.
 
-use crate::store::State;
 use shoal_model::certificate::{
     AcmeSettings, Certificate, Issued, SECRET_LABEL, Source, Trouble, covers, is_private,
 };
 use shoal_model::error::printable;
 use shoal_model::secret::SecretKind;
 use shoal_model::{Secret, Timestamp};
+use shoal_store::State;
 use shoal_transport::ca::site::Site;
 use std::time::Duration;
 

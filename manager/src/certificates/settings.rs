@@ -1,11 +1,11 @@
 //! Checks the settings of certificates.
 
 use crate::providers::{AccessError, check_access, is_plain_url, roots, secret_key, secret_text};
-use crate::store::State;
 use shoal_http::Url;
 use shoal_model::Version;
 use shoal_model::certificate::{AcmeSettings, DnsProvider, Issuers};
 use shoal_model::command::{Object, StoreAction};
+use shoal_store::State;
 use std::time::Duration;
 
 const SETTINGS_BYTES_MAX: usize = 64 << 10;

@@ -1,7 +1,6 @@
 //! The rules for each message that a node sends to a manager.
 
 use super::{description, holdings, status};
-use crate::store::State;
 use shoal_model::control::request::AttachContainer;
 use shoal_model::error::is_printable;
 use shoal_model::images::{DownloadState, HeldImage, ImageRequest};
@@ -9,6 +8,7 @@ use shoal_model::network::AttachmentRequest;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::session::{NodeMessage, NodeVolumes, STATUSES_PER_MESSAGE_MAX};
 use shoal_model::{NodeId, TaskId, TaskStatus, Timestamp};
+use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Tags or dropped nodes of one request about images that are looked at.

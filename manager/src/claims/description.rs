@@ -1,6 +1,5 @@
 //! The bounds of a node's description.
 
-use crate::store::State;
 use ipnet::IpNet;
 use shoal_model::cluster::Trust;
 use shoal_model::error::{is_printable, printable_bytes};
@@ -11,6 +10,7 @@ use shoal_model::resources::{
 };
 use shoal_model::volume::{VolumePlugin, VolumeSupport};
 use shoal_model::{Labels, NodeDescription, Resources};
+use shoal_store::State;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// Bytes of a host name, as in DNS.

@@ -1,10 +1,10 @@
 //! The rules for what a node says in its network feed: about its proxy, and about its peers.
 
-use crate::store::State;
 use shoal_model::error::printable_bytes;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::survey::SurveyAnswer;
 use shoal_model::{NodeId, TaskId};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 const PROBLEM_BYTES_MAX: usize = 512;
@@ -22,7 +22,7 @@ pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
 }
 
 /// Keeps only the routes and services that exist, each with its fixed number of counts. These may be lies, so
-/// `rules::judge` wants the word of a second node wherever the cluster has one.
+/// `shoal_rules::judge` wants the word of a second node wherever the cluster has one.
 pub(crate) fn survey_answer(state: &State, answer: SurveyAnswer) -> SurveyAnswer {
     let SurveyAnswer { mut routes, mut services } = answer;
     routes.retain(|key, _| state.route(key).is_some());

@@ -1,9 +1,9 @@
 //! Host names and WireGuard keys stay with the node that has them.
 
 use super::description::NODE_HOSTNAME_BYTES_MAX;
-use crate::store::{State, key_holder, name_holder};
 use shoal_model::spec::MountKind;
 use shoal_model::{Node, NodeDescription, NodeId, Service, Timestamp};
+use shoal_store::{State, key_holder, name_holder};
 
 /// Takes out of a bounded description of `node` what belongs to other nodes, and says so in its `corrections`. `addr`
 /// is where the node's session comes from.

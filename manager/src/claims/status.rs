@@ -1,12 +1,12 @@
 //! The bounds of a task's status.
 
-use crate::store::bounds::STATUS_TEXT_BYTES_MAX;
 use shoal_model::error::printable_bytes;
 use shoal_model::spec::PortConfig;
 use shoal_model::task::{
     ContainerStatus, EXITS_KEPT_MAX, ExitRecord, NESTED_VOLUMES_MAX, NestedVolume,
 };
 use shoal_model::{Task, TaskState, TaskStatus, Timestamp};
+use shoal_store::bounds::STATUS_TEXT_BYTES_MAX;
 use std::time::Duration;
 
 /// How far a node's clock may be ahead before its times are cut.

@@ -2,12 +2,12 @@
 
 use super::budget::{WRITE_BURST_BYTES, WRITE_BYTES_PER_S};
 use super::{Budgets, Lane, Reporter};
-use crate::store::State;
 use shoal_model::digest::Digest;
 use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin, Provenance};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use shoal_model::{NodeId, Timestamp};
+use shoal_store::State;
 use std::time::Duration;
 
 const NODE: NodeId = NodeId::from_bits(1);

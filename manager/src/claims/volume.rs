@@ -2,7 +2,6 @@
 //!
 //! Figures that differ little from the stored ones are taken as equal, so that they cause no write.
 
-use crate::store::State;
 use shoal_model::error::{ReportedError, printable_bytes};
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
@@ -10,6 +9,7 @@ use shoal_model::volume::found::{FOUND_MAX, FoundData};
 use shoal_model::volume::rehearsal::Verdict;
 use shoal_model::volume::status::{MadeBackup, Shortage, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
+use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
 use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed};
-use crate::rules::volumes::changes::has_orphaned_command;
-use crate::rules::{arguments, preview};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
 use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
@@ -10,6 +8,8 @@ use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
 use shoal_model::volume::{BackupPolicy, Layout, Protection};
 use shoal_model::{Cluster, Timestamp, Volume};
+use shoal_rules::volumes::changes::has_orphaned_command;
+use shoal_rules::{arguments, preview};
 use std::time::Duration;
 
 /// A backup may begin this long after its time.

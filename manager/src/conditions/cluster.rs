@@ -2,12 +2,12 @@
 
 use super::backups;
 use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
-use crate::rules::arguments;
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::{
     Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState,
 };
+use shoal_rules::arguments;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

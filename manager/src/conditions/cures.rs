@@ -4,13 +4,13 @@
 //! can offer it as a button. It loses no data, and the leader would accept its request in the state that it was derived
 //! from. A condition has none while its cure is already under way, or if a person has to look first.
 
-use crate::rules::volumes::changes::{backup_obstacle, has_orphaned_command};
-use crate::rules::volumes::rehearsal;
-use crate::store::State;
 use shoal_model::certificate::{Certificate, Source};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Subject};
 use shoal_model::stack::{Member, Stage};
 use shoal_model::{Service, Volume};
+use shoal_rules::volumes::changes::{backup_obstacle, has_orphaned_command};
+use shoal_rules::volumes::rehearsal;
+use shoal_store::State;
 
 /// A request that helps against a condition. Unless it says otherwise, it is about the condition's subject.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! The rules for the failover of volumes, and for data that the cluster has lost track of.
 
 use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
-use crate::rules::volumes::{failover, group, stamps};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
+use shoal_rules::volumes::{failover, group, stamps};
 use std::time::Duration;
 
 /// `argument` names the volume in a command.

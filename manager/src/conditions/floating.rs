@@ -1,9 +1,9 @@
 //! The rule for floating addresses. All of them make one condition.
 
 use super::inputs::{Finding, Inputs};
-use crate::rules::entrance::floating::loses_visitors;
-use crate::rules::entrance::floating_views;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_rules::entrance::floating::loses_visitors;
+use shoal_rules::entrance::floating_views;
 use std::time::Duration;
 
 /// A provider's call is tried several times within this.

@@ -1,14 +1,14 @@
 //! What the rules are given, and what they return.
 
-use crate::consensus::Member;
-use crate::rules::arguments::is_plain;
-use crate::rules::ingress_ports::Standings;
-use crate::rules::judge::Alarms;
-use crate::store::State;
 use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
 use shoal_model::error::printable;
 use shoal_model::task::Refusal;
 use shoal_model::{NodeId, Timestamp};
+use shoal_rules::arguments::is_plain;
+use shoal_rules::ingress_ports::Standings;
+use shoal_rules::judge::Alarms;
+use shoal_store::State;
+use shoal_store::consensus::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! The condition that each manager finds by itself, since it means that nobody can write.
 
 use super::inputs::listed;
-use crate::consensus::{Leadership, Member};
 use crate::context::Context;
 use crate::quorum::probe;
 use shoal_model::NodeId;
 use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
+use shoal_store::consensus::{Leadership, Member};
 use shoal_transport::Connector;
 use std::sync::Arc;
 use std::time::Duration;

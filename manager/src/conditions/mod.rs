@@ -37,8 +37,8 @@ pub(crate) use ports::is_reported_closed;
 pub(crate) use recovery::ended;
 pub use replicas::{Replicas, replicas};
 
-use crate::store::State;
 use shoal_model::condition::Subject;
+use shoal_store::State;
 
 /// What is wrong with one subject now. An object that is gone has no findings.
 pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {

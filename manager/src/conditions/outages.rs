@@ -2,12 +2,12 @@
 
 use super::inputs::{About, Finding, Inputs, listed};
 use super::replicas::start_period;
-use crate::rules::entrance::lacks_path;
-use crate::rules::task::serves;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::ingress::Outage;
 use shoal_model::route::RouteSpec;
 use shoal_model::{Service, Task, TaskState};
+use shoal_rules::entrance::lacks_path;
+use shoal_rules::task::serves;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

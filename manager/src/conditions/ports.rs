@@ -3,12 +3,12 @@
 use super::cluster::is_restarting;
 use super::inputs::{Finding, Inputs, listed};
 use crate::netfeed::is_ingress_node;
-use crate::rules::ingress_ports::Barrier;
-use crate::store::State;
 use shoal_model::Node;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::ingress::PROXY_PORTS;
 use shoal_model::route::RouteTls;
+use shoal_rules::ingress_ports::Barrier;
+use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! The rules for the DNS records of the routes' names. Each has one condition for all names, as they share their cause.
 
 use super::inputs::{Finding, GRACE, Inputs, MINUTE, listed};
-use crate::rules::ingress_ports::silent_addresses;
-use crate::rules::records::{settings, state_of, target};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::dns_name::{DnsName, NameState};
+use shoal_rules::ingress_ports::silent_addresses;
+use shoal_rules::records::{settings, state_of, target};
 
 const COMMAND: &str = "shoal ingress dns ls";
 

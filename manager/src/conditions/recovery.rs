@@ -4,10 +4,10 @@
 //! a text claims a success only if the state shows one, and otherwise only says that the problem is no longer reported.
 
 use super::replicas::{Replicas, replicas};
-use crate::store::State;
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::schedule::RunState;
 use shoal_model::{Service, TaskState, Timestamp};
+use shoal_store::State;
 
 /// The condition as the alert about its end has it: the reason says what is well again, and there is neither a quote nor a
 /// command. The fields by which receivers match it with its beginning stay.

@@ -1,9 +1,9 @@
 //! The rule for the rehearsals of a volume's backups.
 
 use super::inputs::{Finding, Inputs};
-use crate::rules::arguments;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind, Subject};
+use shoal_rules::arguments;
 use std::time::Duration;
 
 /// A proof is overdue after a quarter of its period, or twice the time that the last one took, and at least this long.

@@ -1,8 +1,8 @@
 //! Names the latest release in the conditions of a stack's services, because it is the first suspect.
 
-use crate::store::State;
 use shoal_model::condition::{Condition, Subject};
 use shoal_model::stack::{Stack, StackVersion};
+use shoal_store::State;
 
 /// Adds the release to a condition, if it belongs to a stack whose release has a name.
 pub(super) fn add_to(condition: &mut Condition, state: &State) {

@@ -1,12 +1,12 @@
 //! How each place of a service stands: a slot, or a node of a global service.
 
 use super::inputs::{Cause, GRACE};
-use crate::rules::orchestrator::missed_port;
-use crate::rules::volumes::stranded;
-use crate::store::{State, holds_node};
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Availability, NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
+use shoal_rules::orchestrator::missed_port;
+use shoal_rules::volumes::stranded;
+use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

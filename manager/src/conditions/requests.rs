@@ -1,9 +1,9 @@
-//! The rule for a service that fails a large share of its requests. `rules::judge` says when that is so.
+//! The rule for a service that fails a large share of its requests. `shoal_rules::judge` says when that is so.
 
 use super::inputs::{About, Finding, Inputs};
-use crate::rules::judge::Degree;
 use shoal_model::Service;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_rules::judge::Degree;
 use std::time::Duration;
 
 /// An alarm is itself raised only after a grace period.

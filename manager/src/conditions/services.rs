@@ -3,17 +3,17 @@
 use super::inputs::{About, Cause, DAY, Finding, GRACE, HOUR, Inputs};
 use super::jobs;
 use super::replicas::{Place, Replicas, count, places};
-use crate::rules::arguments::is_plain;
-use crate::rules::crashes::Crashes;
-use crate::rules::orchestrator::{Obstacle, obstacle};
-use crate::rules::rollback::outdated_secret;
-use crate::rules::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::stack::{Fate, Role, StayReason};
 use shoal_model::task::ExitCause;
 use shoal_model::{Service, Task, TaskState};
+use shoal_rules::arguments::is_plain;
+use shoal_rules::crashes::Crashes;
+use shoal_rules::orchestrator::{Obstacle, obstacle};
+use shoal_rules::rollback::outdated_secret;
+use shoal_rules::volumes::{nested, writers};
 use std::sync::Arc;
 
 pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>> {

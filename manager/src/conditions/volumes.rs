@@ -2,11 +2,11 @@
 
 use super::backups::{self, Protected};
 use super::inputs::{About, Finding, GRACE, Inputs};
-use crate::rules::arguments;
-use crate::rules::volumes::failover::sound_copies;
-use crate::rules::volumes::stamps;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_rules::arguments;
+use shoal_rules::volumes::failover::sound_copies;
+use shoal_rules::volumes::stamps;
 use std::time::Duration;
 
 /// A copy is late once it is this many periods old, and at least [`COPY_AGE_MIN`].

@@ -2,8 +2,6 @@
 
 use super::handler::{Call, Handler};
 use crate::alerts::send;
-use crate::rules::{Failure, validate};
-use crate::store::State;
 use shoal_model::Meta;
 use shoal_model::alert::{Message, Outbox, Receiver, Silence};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
@@ -14,6 +12,8 @@ use shoal_model::control::request::{
 };
 use shoal_model::id::MessageId;
 use shoal_model::rpc::ErrorCode;
+use shoal_rules::{Failure, validate};
+use shoal_store::State;
 
 const RECEIVERS_MAX: usize = 16;
 const SILENCES_MAX: usize = 100;

@@ -1,11 +1,11 @@
 //! What admins allow stacks.
 
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, allowance};
-use crate::store::State;
 use shoal_model::access::allowance::Allowance;
 use shoal_model::control::request::{ChangeAllowance, ListAllowances};
 use shoal_model::id::AllowanceId;
+use shoal_rules::{Failure, allowance};
+use shoal_store::State;
 
 impl Handler for ListAllowances {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Allowance>, Failure> {

@@ -34,7 +34,7 @@ impl Answer {
                     stream.recv().await;
                 match received {
                     Ok(frame) => frame,
-                    Err(err) => Some(Err(crate::rules::rpc_error(ErrorCode::Unavailable, &err))),
+                    Err(err) => Some(Err(shoal_rules::rpc_error(ErrorCode::Unavailable, &err))),
                 }
             }
         }

@@ -2,10 +2,10 @@
 
 use super::cluster_backup::change;
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, validate};
 use shoal_model::audit::{AuditChange, AuditSettings};
 use shoal_model::control::request::{ChangeAudit, ReportAudit};
 use shoal_model::rpc::ErrorCode;
+use shoal_rules::{Failure, validate};
 
 const RECEIVERS_MAX: usize = 4;
 

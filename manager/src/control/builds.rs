@@ -1,10 +1,10 @@
 //! Plans the builds of images. The builds themselves never pass through the leader.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
-use crate::rules::platforms::plan_build;
 use shoal_model::control::BuildPlan;
 use shoal_model::control::request::{MayBuild, PlanBuilds};
+use shoal_rules::Failure;
+use shoal_rules::platforms::plan_build;
 use std::collections::BTreeSet;
 
 /// The most builds, platforms and services of one request, in all.
@@ -31,7 +31,7 @@ impl Handler for PlanBuilds {
     }
 }
 
-/// `rules::access` has refused whoever may not.
+/// `shoal_rules::access` has refused whoever may not.
 impl Handler for MayBuild {
     async fn handle(self, _: Call<'_>) -> Result<(), Failure> {
         Ok(())

@@ -2,13 +2,13 @@
 
 use super::handler::{Call, Handler};
 use crate::certificates::{check_settings, issuers_write, rotate};
-use crate::rules::Failure;
-use crate::store::State;
 use shoal_model::certificate::{Certificate, Challenge, Issuers, Source};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
 };
+use shoal_rules::Failure;
+use shoal_store::State;
 
 impl Handler for ListCertificates {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Certificate>, Failure> {

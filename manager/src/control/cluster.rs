@@ -3,14 +3,14 @@
 use super::handler::{Call, Handler};
 use crate::context::Context;
 use crate::issuer::Issuer;
-use crate::rules::{Failure, no_cluster, rpc_error, validate};
 use crate::single_use;
-use crate::store::State;
 use shoal_model::cluster::{JoinSecret, RootCa, RootRotation};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{CreateJoinToken, GetCluster, UpdateCluster};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Cluster, NodeId, NodeRole};
+use shoal_rules::{Failure, no_cluster, rpc_error, validate};
+use shoal_store::State;
 use shoal_transport::NodeKey;
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
 

@@ -1,8 +1,6 @@
 //! The policy and the records of the backups of the cluster's own state. The leader's daemon makes them.
 
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, no_cluster, validate};
-use crate::store::State;
 use shoal_model::Cluster;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
@@ -11,6 +9,8 @@ use shoal_model::control::request::{
 };
 use shoal_model::volume::checks::{Attempt, StateRehearsals};
 use shoal_model::volume::status::{self, BackupRecord, Backups};
+use shoal_rules::{Failure, no_cluster, validate};
+use shoal_store::State;
 
 /// Maximum bytes of a schedule's times.
 const SCHEDULE_BYTES_MAX: usize = 256;

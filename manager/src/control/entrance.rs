@@ -1,14 +1,14 @@
 //! The entrance: which ingress nodes are in service, their public addresses, and their departures.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
-use crate::rules::entrance::{self, is_followed};
-use crate::store::State;
 use shoal_model::control::request::{ChangeEntrance, GetEntrance, LeaveEntrance, LeaveForShutdown};
 use shoal_model::entrance::{
     EntranceChange, EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing,
 };
 use shoal_model::{Availability, Node, Timestamp};
+use shoal_rules::Failure;
+use shoal_rules::entrance::{self, is_followed};
+use shoal_store::State;
 
 impl Handler for GetEntrance {
     async fn handle(self, call: Call<'_>) -> Result<EntranceView, Failure> {
@@ -22,7 +22,7 @@ impl Handler for ChangeEntrance {
             crate::floating::check_mover(call.state, mover)?;
         }
         if let EntranceChange::RemoveFloating(address) = &*self.0 {
-            crate::rules::records::check_unnamed(call.state, *address, call.context.clock.now())?;
+            shoal_rules::records::check_unnamed(call.state, *address, call.context.clock.now())?;
         }
         let decide = |state: &State| {
             let mut changed = entrance::current(state);

@@ -2,11 +2,11 @@
 
 use super::handler::{Call, Handler};
 use crate::context::Context;
-use crate::rules::Failure;
-use crate::store::State;
 use shoal_model::access::Access;
 use shoal_model::control::{ControlRequest, ControlResponse, Response as _};
 use shoal_model::{CredentialId, NodeId};
+use shoal_rules::Failure;
+use shoal_store::State;
 
 impl Context {
     #[expect(clippy::too_many_lines, reason = "one flat table with an arm per request")]

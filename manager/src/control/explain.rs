@@ -2,13 +2,6 @@
 
 use super::handler::{Call, Handler};
 use crate::loops::scheduler::{cluster_of, request_of};
-use crate::rules::crashes::{self, Account, Crashes};
-use crate::rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
-use crate::rules::orchestrator::{Obstacle, obstacle};
-use crate::rules::task::serves;
-use crate::rules::volumes::{failover, stranded};
-use crate::rules::{Failure, platforms, progress};
-use crate::store::{State, slot_of};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::service::UpdateState;
@@ -20,7 +13,14 @@ use shoal_model::time::human_duration;
 use shoal_model::{
     NodeState, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
+use shoal_rules::crashes::{self, Account, Crashes};
+use shoal_rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
+use shoal_rules::orchestrator::{Obstacle, obstacle};
+use shoal_rules::task::serves;
+use shoal_rules::volumes::{failover, stranded};
+use shoal_rules::{Failure, platforms, progress};
 use shoal_scheduler::TaskRequest;
+use shoal_store::{State, slot_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -122,13 +122,13 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     }
     let hosts: BTreeSet<_> =
         state.routes_of(service.id).map(|it| it.spec.key.host.as_str()).collect();
-    for problem in hosts.iter().filter_map(|host| crate::rules::records::problem(state, host)) {
+    for problem in hosts.iter().filter_map(|host| shoal_rules::records::problem(state, host)) {
         summary = format!("{summary}\n{problem}");
     }
     for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {
         summary = format!("{summary}\n{problem}");
     }
-    if let Some(found) = crate::rules::volumes::nested::of(state, service) {
+    if let Some(found) = shoal_rules::volumes::nested::of(state, service) {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
     }
     Explanation { summary, tasks }

@@ -1,13 +1,13 @@
 //! The leader's information about the nodes' networks that is not in the store.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
-use crate::store::State;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::control::request::{NetworkCheck, RotateNetworkKeys};
 use shoal_model::network::WireGuardDescription;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Node, NodeId, NodeState};
+use shoal_rules::Failure;
+use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,9 +3,6 @@
 
 use super::handler::{Call, Handler};
 use super::{network, node, service};
-use crate::rules::Failure;
-use crate::rules::volumes::failover::with_verdict;
-use crate::store::State;
 use shoal_model::audit::{Named, Noun};
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume,
@@ -18,6 +15,9 @@ use shoal_model::{
     Network, NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, Volume,
     VolumeId,
 };
+use shoal_rules::Failure;
+use shoal_rules::volumes::failover::with_verdict;
+use shoal_store::State;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 

@@ -1,12 +1,8 @@
 //! Where a request is executed: here, if this manager leads, else on the leader.
 
 use super::answer::Answer;
-use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::quorum;
-use crate::rules::access::Gate;
-use crate::rules::{Effect, Failure, level_refusal, rpc_error};
-use crate::store::{State, role_now};
 use futures_util::future::BoxFuture;
 use shoal_model::access::Actor;
 use shoal_model::codec::{self, CodecError};
@@ -16,6 +12,10 @@ use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Author, NodeId, NodeRole};
+use shoal_rules::access::Gate;
+use shoal_rules::{Effect, Failure, level_refusal, rpc_error};
+use shoal_store::consensus::Leadership;
+use shoal_store::{State, role_now};
 use shoal_transport::{Connector, Expect, RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;

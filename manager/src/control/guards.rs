@@ -1,10 +1,10 @@
-//! The requests that ask for the verdict of `rules::guards`.
+//! The requests that ask for the verdict of `shoal_rules::guards`.
 
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, guards, validate};
 use shoal_model::Volume;
 use shoal_model::control::request::{ListHeldVolumes, PlanReplacement, ReviewChange};
 use shoal_model::control::{PlannedChange, Replacement, Review};
+use shoal_rules::{Failure, guards, validate};
 
 impl Handler for ReviewChange {
     async fn handle(self, call: Call<'_>) -> Result<Review, Failure> {

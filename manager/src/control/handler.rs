@@ -1,12 +1,12 @@
 //! The leader's side of a request.
 
 use crate::context::Context;
-use crate::rules::Failure;
-use crate::rules::access::Sight;
-use crate::store::State;
 use shoal_model::access::Access;
 use shoal_model::control::Request;
 use shoal_model::{CredentialId, NodeId};
+use shoal_rules::Failure;
+use shoal_rules::access::Sight;
+use shoal_store::State;
 
 /// A request that the leader can execute.
 pub(super) trait Handler: Request {

@@ -1,15 +1,15 @@
 //! Users, tokens and their credentials. No answer holds a digest.
 
 use super::handler::{Call, Handler};
-use crate::rules::identities::{credentials, lifecycle};
-use crate::rules::{Failure, providers};
-use crate::store::State;
 use shoal_model::CredentialId;
 use shoal_model::access::{Credential, CredentialView, GrantChange, IdentityKind, IdentityView};
 use shoal_model::control::request::{
     ChangeGrants, CreateBrowserLink, CreateIdentity, InviteAgain, ListIdentities, LogOut,
     RedeemBrowserLink, RedeemInvitation, RemoveCredential, RemoveIdentity,
 };
+use shoal_rules::identities::{credentials, lifecycle};
+use shoal_rules::{Failure, providers};
+use shoal_store::State;
 
 impl Handler for ListIdentities {
     async fn handle(self, call: Call<'_>) -> Result<Vec<IdentityView>, Failure> {

@@ -1,17 +1,17 @@
 //! Confirms where the images come from that a caller who is not an admin wants to run.
 //!
-//! [`crate::rules::images`] says what must be confirmed. That happens once, when a spec is written, so a task never needs
+//! [`shoal_rules::images`] says what must be confirmed. That happens once, when a spec is written, so a task never needs
 //! a registry that an admin's task would not need.
 
 use super::handler::Call;
-use crate::rules::Failure;
-use crate::rules::images::{Proof, proofs};
 use futures_util::future::{BoxFuture, try_join_all};
 use shoal_model::access::Role;
 use shoal_model::control::ControlRequest;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::stack::{Content, Item};
 use shoal_model::{RecordedStack, ServiceSpec};
+use shoal_rules::Failure;
+use shoal_rules::images::{Proof, proofs};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Shows the routes that Traefik's labels would make, before the cluster reads those labels.
 
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, validate};
 use shoal_model::control::request::PlanLabelRoutes;
 use shoal_model::traefik::{LabelRoute, TraefikSettings};
+use shoal_rules::{Failure, validate};
 use std::collections::BTreeSet;
 
 impl Handler for PlanLabelRoutes {

@@ -2,9 +2,9 @@
 
 use super::forward::ControlApi;
 use crate::context::Context;
-use crate::rules::identities::grants::keeps_roles;
 use futures_util::future::BoxFuture;
 use shoal_model::access::{Authenticated, CredentialDigest, LoginRefusal};
+use shoal_rules::identities::grants::keeps_roles;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

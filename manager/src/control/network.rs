@@ -3,10 +3,6 @@
 use super::handler::{Call, Handler};
 use crate::claims::{Checked, Lane, Reporter};
 use crate::netfeed;
-use crate::rules::allocator::Addresses;
-use crate::rules::network::{creation, idle_leases};
-use crate::rules::{Failure, no_cluster, validate};
-use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::NetworkView;
 use shoal_model::control::request::{
@@ -16,6 +12,10 @@ use shoal_model::netstate::{EndpointId, NetKey, NetRecord};
 use shoal_model::network::{Attachment, NetworkAttachment};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Cluster, ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
+use shoal_rules::allocator::Addresses;
+use shoal_rules::network::{creation, idle_leases};
+use shoal_rules::{Failure, no_cluster, validate};
+use shoal_store::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

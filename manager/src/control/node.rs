@@ -3,12 +3,8 @@
 use super::forward::ControlApi;
 use super::handler::{Call, Handler};
 use crate::claims::Lane;
-use crate::consensus::Member;
 use crate::context::Context;
 use crate::quorum;
-use crate::rules::task::orphan;
-use crate::rules::{Failure, validate};
-use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
@@ -16,6 +12,10 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{
     Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Timestamp,
 };
+use shoal_rules::task::orphan;
+use shoal_rules::{Failure, validate};
+use shoal_store::State;
+use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;

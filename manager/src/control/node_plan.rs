@@ -4,11 +4,6 @@ use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
 use super::volume_data::replacement;
 use crate::loops::forecast::Forecast;
-use crate::rules::Failure;
-use crate::rules::guards::nodes::held_volumes;
-use crate::rules::volumes::changes::backup_as_of;
-use crate::rules::volumes::failover;
-use crate::store::{State, holds_node};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
 use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};
@@ -17,6 +12,11 @@ use shoal_model::volume::Source;
 use shoal_model::{
     Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Volume,
 };
+use shoal_rules::Failure;
+use shoal_rules::guards::nodes::held_volumes;
+use shoal_rules::volumes::changes::backup_as_of;
+use shoal_rules::volumes::failover;
+use shoal_store::{State, holds_node};
 use std::sync::Arc;
 
 impl Handler for PlanDrain {

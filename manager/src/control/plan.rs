@@ -2,20 +2,20 @@
 
 use super::handler::{Call, Handler};
 use super::steer;
-use crate::consensus::ProposeError;
 use crate::loops::forecast::Forecast;
-use crate::rules::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
-use crate::rules::task::is_lost;
-use crate::rules::validate::REPLICAS_MAX;
-use crate::rules::volumes::review;
-use crate::rules::{Failure, detours, labels, network, rpc_error, secret, service};
-use crate::store::State;
 use shoal_model::command::{Object, Rejection, StoreAction};
 use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
 use shoal_model::control::{PlannedTask, ServicePlan, TaskStep};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::service::UpdateState;
 use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
+use shoal_rules::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
+use shoal_rules::task::is_lost;
+use shoal_rules::validate::REPLICAS_MAX;
+use shoal_rules::volumes::review;
+use shoal_rules::{Failure, detours, labels, network, rpc_error, secret, service};
+use shoal_store::State;
+use shoal_store::consensus::ProposeError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

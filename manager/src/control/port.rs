@@ -1,13 +1,13 @@
 //! Opens and closes the access port. Each manager's daemon follows the store with its listener.
 
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, no_cluster, port};
-use crate::store::State;
 use shoal_model::access::port::{AccessPort, DEFAULT_PORT, PortView};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{CloseAccessPort, GetAccessPort, OpenAccessPort};
 use shoal_model::error::chain;
 use shoal_model::{Cluster, Timestamp};
+use shoal_rules::{Failure, no_cluster, port};
+use shoal_store::State;
 use shoal_transport::ca::site;
 
 impl Handler for GetAccessPort {

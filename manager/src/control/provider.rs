@@ -1,13 +1,13 @@
 //! The providers of OpenID Connect, and logins through them.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
-use crate::rules::providers::{login, settings};
-use crate::store::State;
 use shoal_model::access::oidc::{OauthClient, Provider, ProviderLogin, Purpose};
 use shoal_model::control::request::{
     AddProvider, GetLoginProviders, ListProviders, LogInByProvider, RemoveProvider,
 };
+use shoal_rules::Failure;
+use shoal_rules::providers::{login, settings};
+use shoal_store::State;
 
 impl Handler for ListProviders {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Provider>, Failure> {

@@ -4,15 +4,15 @@ use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
 use crate::loops::rebalancer::{is_updating, recent_failure};
 use crate::loops::scheduler::{cluster_of, request_of};
-use crate::rules::Failure;
-use crate::rules::service::{live_service, written};
-use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::control::ServicePlan;
 use shoal_model::control::request::{PlanRebalance, RebalanceServices};
 use shoal_model::placement::Rebalance;
 use shoal_model::{Service, ServiceId, Timestamp};
+use shoal_rules::Failure;
+use shoal_rules::service::{live_service, written};
 use shoal_scheduler::{TaskRequest, unmet};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 /// Each write carries a whole service with its history, and an entry is bounded.

@@ -2,10 +2,10 @@
 
 use super::handler::{Call, Handler};
 use crate::providers::{dns_provider, ttl_min};
-use crate::rules::{Failure, records};
-use crate::store::State;
 use shoal_model::control::request::{AdoptDnsName, GetDnsRecords};
 use shoal_model::dns_name::RecordsView;
+use shoal_rules::{Failure, records};
+use shoal_store::State;
 
 impl Handler for GetDnsRecords {
     async fn handle(self, call: Call<'_>) -> Result<RecordsView, Failure> {

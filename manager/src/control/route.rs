@@ -2,9 +2,6 @@
 
 use super::handler::{Call, Handler};
 use crate::netfeed::{Traffic, is_ingress_node};
-use crate::rules::task::serves;
-use crate::rules::{Failure, access};
-use crate::store::{Route, State};
 use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteState, RouteView};
@@ -12,6 +9,9 @@ use shoal_model::ingress::TaskCounters;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::route::{RouteSpec, RouteTls};
 use shoal_model::{NodeState, Service, ServiceId, Task, TaskState, Timestamp};
+use shoal_rules::task::serves;
+use shoal_rules::{Failure, access};
+use shoal_store::{Route, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Handler for ListRoutes {
@@ -63,7 +63,7 @@ impl Viewer<'_> {
         }
         let mut problems = self.node_problems.clone();
         problems.extend(certificate.as_ref().and_then(|certificate| certificate.problem(self.now)));
-        problems.extend(crate::rules::records::problem(state, spec.key.host.as_str()));
+        problems.extend(shoal_rules::records::problem(state, spec.key.host.as_str()));
         problems.extend(closed_by.map(ToString::to_string));
         if service.spec.is_scaled_to_zero() && leads_to_tasks(spec) {
             problems.push(format!("service `{name}` is scaled to zero, so its routes answer 503"));
@@ -183,7 +183,7 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
             }
         }
     }
-    lines.extend(crate::rules::labels::explain(state, service.id));
+    lines.extend(shoal_rules::labels::explain(state, service.id));
     lines
 }
 

@@ -1,14 +1,14 @@
 //! Secrets and configs: create, update, remove, list. No answer holds the data of a secret.
 
 use super::handler::{Call, Handler};
-use crate::rules::Failure;
-use crate::rules::secret::{check_unused, creation, replacement};
-use crate::store::State;
 use shoal_model::Secret;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::secret::{Revision, SecretKind};
+use shoal_rules::Failure;
+use shoal_rules::secret::{check_unused, creation, replacement};
+use shoal_store::State;
 
 impl Handler for ListSecrets {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Secret>, Failure> {

@@ -1,20 +1,20 @@
 //! Services: create, update, roll back, remove, list.
 
 use super::handler::{Call, Handler};
-use crate::rules::crashes::Crashes;
-use crate::rules::service::{
-    creation, live_service, pinned, previous_spec, removal, try_out, update,
-};
-use crate::rules::task::serves;
-use crate::rules::volumes::review;
-use crate::rules::{Failure, detours, guards, labels, validate};
-use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, ObjectKey, StoreAction};
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, ReviewService, UpdateService,
 };
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
+use shoal_rules::crashes::Crashes;
+use shoal_rules::service::{
+    creation, live_service, pinned, previous_spec, removal, try_out, update,
+};
+use shoal_rules::task::serves;
+use shoal_rules::volumes::review;
+use shoal_rules::{Failure, detours, guards, labels, validate};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 impl Handler for ListServices {
@@ -116,7 +116,7 @@ impl Handler for ReviewService {
         }
         warnings.extend(review::warnings(call.state, &spec, self.rollback));
         warnings.extend(detours::warnings(call.state, &spec));
-        warnings.extend(crate::rules::rollback::withheld_data_warnings(call.state, &spec));
+        warnings.extend(shoal_rules::rollback::withheld_data_warnings(call.state, &spec));
         warnings.extend(labels::review(call.state, &spec));
         Ok(warnings)
     }

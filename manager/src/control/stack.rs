@@ -6,12 +6,6 @@ use super::stack_commit::{build_log, next_stack, trial};
 use crate::context::Context;
 use crate::loops::deployer::EXPIRY;
 use crate::loops::forecast::Forecast;
-use crate::rules::deployment::order::Order;
-use crate::rules::deployment::steps::Steps;
-use crate::rules::deployment::{canary, restoration, reversal};
-use crate::rules::judge::canary_health;
-use crate::rules::{Effect, Failure, access, preview, progress, service};
-use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
@@ -27,6 +21,12 @@ use shoal_model::stack::{
     self, CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
 };
 use shoal_model::{DeploymentId, Meta, Service};
+use shoal_rules::deployment::order::Order;
+use shoal_rules::deployment::steps::Steps;
+use shoal_rules::deployment::{canary, restoration, reversal};
+use shoal_rules::judge::canary_health;
+use shoal_rules::{Effect, Failure, access, preview, progress, service};
+use shoal_store::State;
 use std::sync::Arc;
 
 /// Bounds on the parts of all stacks together that are not committed.

@@ -1,13 +1,6 @@
 //! Checks a whole version before anything of it counts, and makes the stack that names it.
 
-use crate::consensus::ProposeError;
 use crate::loops::forecast::Forecast;
-use crate::rules::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
-use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::rules::deployment::{binds, canary, passwords, reversal};
-use crate::rules::volumes::writers;
-use crate::rules::{Failure, images, labels, preview, rollback, service};
-use crate::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::DeployStack;
 use shoal_model::control::{Deployed, StackChange};
@@ -18,6 +11,13 @@ use shoal_model::stack::{
     StackNetwork, StackSecret, StackVersion, Stage,
 };
 use shoal_model::{Author, Meta, Service, ServiceId, ServiceSpec, StackId, level};
+use shoal_rules::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
+use shoal_rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
+use shoal_rules::deployment::{binds, canary, passwords, reversal};
+use shoal_rules::volumes::writers;
+use shoal_rules::{Failure, images, labels, preview, rollback, service};
+use shoal_store::State;
+use shoal_store::consensus::ProposeError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,10 +1,6 @@
 //! The user's hand on a service: pause, resume or abort its update, return to an earlier version, run a job now.
 
 use super::handler::{Call, Handler};
-use crate::rules::service::{live_service, pinned, update, written};
-use crate::rules::volumes::protection::for_rollback;
-use crate::rules::{Failure, canary};
-use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::control::Steering;
 use shoal_model::control::request::SteerService;
@@ -12,6 +8,10 @@ use shoal_model::history::{self, SpecVersion};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::{Service, Timestamp};
+use shoal_rules::service::{live_service, pinned, update, written};
+use shoal_rules::volumes::protection::for_rollback;
+use shoal_rules::{Failure, canary};
+use shoal_store::State;
 
 type Decision = Result<Vec<StoreAction>, Failure>;
 
@@ -149,6 +149,6 @@ fn run(stored: &Service, request: u64, now: Timestamp) -> Decision {
         return Ok(Vec::new());
     }
     let mut service = stored.clone();
-    crate::rules::service::request_run(&mut service, request, now)?;
+    shoal_rules::service::request_run(&mut service, request, now)?;
     Ok(vec![written(service)])
 }

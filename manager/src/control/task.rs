@@ -1,12 +1,12 @@
 //! Tasks.
 
 use super::handler::{Call, Handler};
-use crate::rules::{Failure, one_off};
-use crate::store::State;
 use shoal_model::Task;
 use shoal_model::control::request::{
     CreateOneOff, GetTask, ListRepairedTasks, ListTasks, MayEnter, RemoveOneOff,
 };
+use shoal_rules::{Failure, one_off};
+use shoal_store::State;
 use std::sync::Arc;
 
 impl Handler for ListTasks {
@@ -44,7 +44,7 @@ impl Handler for GetTask {
     }
 }
 
-/// `rules::access` has refused whoever may not.
+/// `shoal_rules::access` has refused whoever may not.
 impl Handler for MayEnter {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(id) = self;

@@ -13,9 +13,7 @@ mod volumes;
 mod watching;
 
 use super::ControlApi;
-use crate::consensus::{Consensus, Leadership, ProposeError};
 use crate::context::Context;
-use crate::store::{Store, check_invariants};
 use crate::testing::{Applied, CountingIds, LocalConsensus, ManualClock};
 use async_trait::async_trait;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
@@ -32,6 +30,8 @@ use shoal_model::{
     ClusterSpec, NodeId, NodeRole, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId,
     TaskState, TaskStatus, Timestamp, testing,
 };
+use shoal_store::consensus::{Consensus, Leadership, ProposeError};
+use shoal_store::{Store, check_invariants};
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,15 +1,6 @@
 //! Volumes of the cluster: list, removal, policies and backups.
 
 use super::handler::{Call, Handler};
-use crate::rules::volumes::changes::{
-    backed_up_with, backup_obstacle, fail_backup, keep_snapshots, operation_name, set_policy,
-    update, want_backup,
-};
-use crate::rules::volumes::failover::with_verdict;
-use crate::rules::volumes::placement::check_layout;
-use crate::rules::volumes::writers;
-use crate::rules::{Failure, preview, validate};
-use crate::store::State;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
@@ -18,6 +9,15 @@ use shoal_model::error::ReportedError;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::{Layout, Step};
 use shoal_model::{Timestamp, Volume, VolumeId};
+use shoal_rules::volumes::changes::{
+    backed_up_with, backup_obstacle, fail_backup, keep_snapshots, operation_name, set_policy,
+    update, want_backup,
+};
+use shoal_rules::volumes::failover::with_verdict;
+use shoal_rules::volumes::placement::check_layout;
+use shoal_rules::volumes::writers;
+use shoal_rules::{Failure, preview, validate};
+use shoal_store::State;
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {

@@ -5,16 +5,16 @@ use super::volume::local_volume;
 use super::volume_data::{
     ReplaceError, await_node_silence, await_silence, begin, check_holder, check_stamps, has_begun,
 };
-use crate::rules::volumes::changes::operation;
-use crate::rules::volumes::placement::{UnfitNode, check_storage, mates};
-use crate::rules::volumes::{group, stamps};
-use crate::rules::{Failure, IdSource, validate};
-use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{AdoptVolume, DeclareNodeOff, ReplaceVolumeData};
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::{Operation, Source};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
+use shoal_rules::volumes::changes::operation;
+use shoal_rules::volumes::placement::{UnfitNode, check_storage, mates};
+use shoal_rules::volumes::{group, stamps};
+use shoal_rules::{Failure, IdSource, validate};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 /// The longest path that Linux takes.

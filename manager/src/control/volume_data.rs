@@ -3,15 +3,6 @@
 use super::handler::{Call, Handler};
 use super::volume::{backup_cancellation, local_volume, refuse_operation};
 use crate::context::Context;
-use crate::rules::volumes::changes::{end_operation, operation, operation_name, update};
-use crate::rules::volumes::placement::{
-    UnfitNode, check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank,
-    summary,
-};
-use crate::rules::volumes::restore::{SplitsGroup, check_alone};
-use crate::rules::volumes::{failover, stamps};
-use crate::rules::{Failure, IdSource, validate};
-use crate::store::State;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
     AcknowledgeFailover, CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume,
@@ -20,6 +11,15 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{Layout, Operation, Repository, Source, Step};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, VolumeId};
+use shoal_rules::volumes::changes::{end_operation, operation, operation_name, update};
+use shoal_rules::volumes::placement::{
+    UnfitNode, check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank,
+    summary,
+};
+use shoal_rules::volumes::restore::{SplitsGroup, check_alone};
+use shoal_rules::volumes::{failover, stamps};
+use shoal_rules::{Failure, IdSource, validate};
+use shoal_store::State;
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,11 +4,6 @@ use super::handler::{Call, Handler};
 use super::volume::local_volume;
 use super::volume_data::{await_silence, check_stamps, creation, replacement};
 use crate::context::Context;
-use crate::rules::volumes::changes::update;
-use crate::rules::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
-use crate::rules::volumes::{rehearsal, restore_target};
-use crate::rules::{Failure, validate};
-use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     RehearseVolume, ReplaceVolumeData, RestoreNewVolume, RestoreVolumes,
@@ -21,6 +16,11 @@ use shoal_model::volume::restore::{
 };
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
+use shoal_rules::volumes::changes::update;
+use shoal_rules::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
+use shoal_rules::volumes::{rehearsal, restore_target};
+use shoal_rules::{Failure, validate};
+use shoal_store::State;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 /// What a request has done about one volume and its group.

@@ -5,11 +5,7 @@
 
 use super::forward::{ControlApi, LEADER_WAIT_MAX};
 use super::{node, secret, service};
-use crate::consensus::{Leadership, Member};
 use crate::context::Context;
-use crate::rules::access::{self, Sight};
-use crate::rules::volumes::failover::with_verdict;
-use crate::store::{Entity, State, Subject, WatchItem, Watcher};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_model::access::{Access, Role};
 use shoal_model::command::ObjectKey;
@@ -17,6 +13,10 @@ use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::network::Endpoint;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{CredentialId, Network, Task, Version};
+use shoal_rules::access::{self, Sight};
+use shoal_rules::volumes::failover::with_verdict;
+use shoal_store::consensus::{Leadership, Member};
+use shoal_store::{Entity, State, Subject, WatchItem, Watcher};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

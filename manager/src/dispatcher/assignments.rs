@@ -1,14 +1,14 @@
 //! Which tasks a node must receive, and when it must be notified of a change.
 
-use crate::rules::task_files;
-use crate::rules::volumes::stamps::standstill;
-use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, CHANGES_PER_MESSAGE_MAX,
 };
 use shoal_model::volume::found::Standstill;
 use shoal_model::{NodeId, Task, TaskId, TaskSpec, TaskState, codec};
+use shoal_rules::task_files;
+use shoal_rules::volumes::stamps::standstill;
+use shoal_store::{Change, Entity, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

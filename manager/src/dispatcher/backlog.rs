@@ -6,13 +6,13 @@
 use super::liveness::HOLD_MAX;
 use crate::claims::{Lane, yield_to_rivals};
 use crate::context::Context;
-use crate::store::{State, accepts_report};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::session::NodeVolumes;
 use shoal_model::{
     Node, NodeDescription, NodeId, NodeState, NodeStatus, TaskId, TaskState, TaskStatus, Volume,
     codec, level,
 };
+use shoal_store::{State, accepts_report};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;

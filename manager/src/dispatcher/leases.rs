@@ -1,11 +1,11 @@
 //! When a lease may be renewed, and which nodes may still hold one, for callers that wait for them.
 
 use super::live::Live;
-use crate::consensus::Consensus;
 use crate::netfeed::Leases;
-use crate::store::State;
 use parking_lot::Mutex;
 use shoal_model::{Node, NodeId, NodeState};
+use shoal_store::State;
+use shoal_store::consensus::Consensus;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

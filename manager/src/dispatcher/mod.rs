@@ -33,7 +33,6 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::role_manager::manager_peers;
 use crate::runner;
@@ -44,6 +43,7 @@ use live::Live;
 use liveness::Liveness;
 use parking_lot::Mutex;
 use shoal_model::session::{ManagerMessage, ManagerPeer};
+use shoal_store::consensus::Leadership;
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,12 +5,12 @@ use super::live::resend_drained;
 use super::outbox::Outbox;
 use super::term::Term;
 use crate::role_manager::manager_peers;
-use crate::store::{
-    Change, ChangeBatch, ChangeKind, Entity, WatchItem, Watcher, holds_node, role_now,
-};
 use shoal_model::command::ObjectKey;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterSpec, Node, NodeId};
+use shoal_store::{
+    Change, ChangeBatch, ChangeKind, Entity, WatchItem, Watcher, holds_node, role_now,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;

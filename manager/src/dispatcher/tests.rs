@@ -4,11 +4,8 @@ mod claims;
 mod gate;
 
 use super::Dispatcher;
-use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use crate::context::Context;
 use crate::netfeed::NetFeeds;
-use crate::rules::IdSource;
-use crate::store::Store;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
@@ -22,6 +19,9 @@ use shoal_model::{
     ClusterId, ClusterSpec, NodeId, NodeRole, NodeStatus, RaftNodeId, Service, ServiceId,
     ServiceSpec, Task, TaskId, TaskState, Timestamp, Version, testing,
 };
+use shoal_rules::IdSource;
+use shoal_store::Store;
+use shoal_store::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use shoal_transport::{Peer, PeerIdentity, RpcStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -2,10 +2,10 @@
 //! that arrives waits for the next one.
 
 use super::outbox::Outbox;
-use crate::consensus::ProposeError;
 use crate::context::Context;
 use shoal_model::codec;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
+use shoal_store::consensus::ProposeError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

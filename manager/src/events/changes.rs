@@ -3,8 +3,6 @@
 //! It also covers what Docker has no events for: tasks, stacks, conditions and the cluster's volumes. So the history
 //! still shows what happened on a node that has died.
 
-use crate::rules::volumes::changes::operation_name;
-use crate::store::{Change, ChangeKind, Entity};
 use shoal_model::condition::{Condition, Subject};
 use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
 use shoal_model::netstate::STACK_LABEL;
@@ -14,6 +12,8 @@ use shoal_model::stack::{DeploymentState, Stack};
 use shoal_model::task::ExitCause;
 use shoal_model::volume::Source;
 use shoal_model::{Node, Service, ServiceMode, Task, TaskState, Timestamp, Volume};
+use shoal_rules::volumes::changes::operation_name;
+use shoal_store::{Change, ChangeKind, Entity};
 
 /// The attributes whose old and new values an update event reports, where the object has them.
 type Facts = Vec<(&'static str, Option<String>)>;

@@ -2,10 +2,10 @@
 
 use super::changes::swarm_event;
 use super::sink::EventSink;
-use crate::consensus::{Consensus, Leadership, Member};
-use crate::store::Store;
 use shoal_model::NodeId;
 use shoal_model::event::{Event, EventType};
+use shoal_store::Store;
+use shoal_store::consensus::{Consensus, Leadership, Member};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};

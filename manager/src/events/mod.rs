@@ -13,8 +13,8 @@ mod sink;
 pub use sink::EventSink;
 
 use crate::context::Context;
-use crate::store::{WatchItem, Watcher};
 use shoal_model::Timestamp;
+use shoal_store::{WatchItem, Watcher};
 use std::sync::Arc;
 
 /// After so many events the sink catches up, so that its queue keeps room for the events of the engine.

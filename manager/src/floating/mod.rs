@@ -1,4 +1,4 @@
-//! The leader's loop for floating addresses. `rules::entrance::floating` makes its decisions.
+//! The leader's loop for floating addresses. `shoal_rules::entrance::floating` makes its decisions.
 //!
 //! While there is an address, each ingress node gets its orders once a second, and at once when they change. Before each
 //! order the leader makes sure that it still leads, so a holder can take any order as a confirmation. A new holder is
@@ -9,10 +9,7 @@ mod provider;
 pub(crate) use provider::check_mover;
 
 use crate::context::Context;
-use crate::rules::entrance::floating::{self, Answer, Knowledge};
-use crate::rules::{IdSource, Moment, Pass, entrance};
 use crate::runner::{self, Jobs, Reconciler};
-use crate::store::{Change, State};
 use futures_util::FutureExt as _;
 use provider::{Assignment, CallError, Outcome};
 use shoal_backoff::Backoff;
@@ -24,6 +21,9 @@ use shoal_model::floating::{
     ORDER_PERIOD, Role,
 };
 use shoal_model::quote::Quote;
+use shoal_rules::entrance::floating::{self, Answer, Knowledge};
+use shoal_rules::{IdSource, Moment, Pass, entrance};
+use shoal_store::{Change, State};
 use shoal_transport::query::Nodes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -5,8 +5,6 @@ use crate::providers::{
     AccessError, Hetzner, ProviderError, check_access, is_plain_url, retry_after_seconds, roots,
     secret_text,
 };
-use crate::rules::Failure;
-use crate::store::State;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use ipnet::IpNet;
@@ -15,6 +13,8 @@ use shoal_http::{Client, Payload, Proxies, Request, Trust, Url};
 use shoal_model::NodeId;
 use shoal_model::error::chain;
 use shoal_model::floating::Mover;
+use shoal_rules::Failure;
+use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! The images that the nodes have announced.
 
-use crate::rules::volumes::rehearsal;
-use crate::store::{State, role_now};
 use shoal_model::digest::Digest;
 use shoal_model::images::{HeldImage, PLATFORMS_PER_IMAGE_MAX};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeRole};
+use shoal_rules::volumes::rehearsal;
+use shoal_store::{State, role_now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! The nodes that are getting an image: their permissions, their sources, and which of them use the registry. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_images};
-use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::images::{
@@ -9,6 +8,7 @@ use shoal_model::images::{
 };
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_store::State;
 use std::collections::BTreeMap;
 
 /// A node that has not asked for this long is no longer getting the image.

@@ -1,11 +1,11 @@
 //! Which images and build caches of stacks the cluster has no use for. Pure. See docs/reference/images-of-stacks.md.
 
 use super::catalogue::task_images;
-use crate::store::State;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::reference::Reference;
 use shoal_model::stack_images::{self, REGISTRY, StackHoldings, StackImage, StackLeftovers};
 use shoal_model::{NodeId, ServiceSpec, Timestamp};
+use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The part of what `node` holds that nothing in the store refers to.

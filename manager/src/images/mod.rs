@@ -13,9 +13,7 @@ mod orders;
 mod tests;
 
 use crate::claims::{Checked, Claim, Reporter};
-use crate::consensus::Leadership;
 use crate::context::Context;
-use crate::store::State;
 use catalogue::Catalogue;
 use downloads::Downloads;
 use parking_lot::Mutex;
@@ -28,6 +26,8 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::stack_images::{StackHoldings, StackLeftovers};
 use shoal_model::{NodeId, NodeState, ServiceId};
+use shoal_store::State;
+use shoal_store::consensus::Leadership;
 use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Which image a name stands for, among those that the nodes have. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted};
-use crate::store::State;
 use shoal_model::digest::Digest;
 use shoal_model::images::{
     HeldImage, IndexPin, MANAGERS_ONLY_LABEL, NameClaims, Pin, Provenance, Rank,
 };
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, Timestamp};
+use shoal_store::State;
 use std::cmp::Reverse;
 
 /// Maximum number of different contents that a dispute lists.

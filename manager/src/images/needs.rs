@@ -1,9 +1,9 @@
 //! What a local clean-up on a node must leave alone. Pure.
 
-use crate::store::State;
 use shoal_model::images::{HeldImage, Needs};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, ServiceId};
+use shoal_store::State;
 use std::collections::BTreeSet;
 
 /// The needs of all services for `node`, which has the images `held`. A node learns nothing about other images.

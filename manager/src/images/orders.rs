@@ -3,11 +3,11 @@
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use super::downloads::Downloads;
 use super::{leftovers, names};
-use crate::store::State;
 use shoal_model::digest::Digest;
 use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeState, Service};
+use shoal_store::State;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 

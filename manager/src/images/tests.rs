@@ -3,7 +3,6 @@
 use super::catalogue::Catalogue;
 use super::downloads::Downloads;
 use super::{names, orders};
-use crate::store::State;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::digest::Digest;
 use shoal_model::history::{Rollout, SpecVersion};
@@ -17,6 +16,7 @@ use shoal_model::{
     ClusterSpec, NodeDescription, NodeId, NodeRole, Service, ServiceId, ServiceSpec, Task, TaskId,
     Timestamp, testing,
 };
+use shoal_store::State;
 
 fn node(number: u8) -> NodeId {
     NodeId::from_bits(number.into())

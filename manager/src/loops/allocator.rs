@@ -4,14 +4,14 @@
 //! Addresses of tasks come with their nodes, from the scheduler loop; those of services and containers when they are
 //! asked for.
 
-use crate::rules::allocator::{AllocationError, mesh, subnets};
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State, holds_node};
 use ipnet::Ipv4Net;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::network::{Endpoint, INGRESS_NETWORK, NetworkSpec};
 use shoal_model::{AddressLease, Cluster, Meta, Network, NetworkId, Node, NodeId, Task, Version};
+use shoal_rules::allocator::{AllocationError, mesh, subnets};
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;

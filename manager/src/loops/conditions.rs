@@ -5,12 +5,12 @@
 
 use crate::conditions::{Finding, Inputs, Memory, derive, subjects};
 use crate::judgements::{Judgements, Subscription};
-use crate::rules::judge::Alarms;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::condition::{Condition, ConditionKind, Subject};
+use shoal_rules::judge::Alarms;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

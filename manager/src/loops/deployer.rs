@@ -3,16 +3,7 @@
 //! A pass is one Raft entry that holds some steps of one deployment together with the stack's record of them. So a new
 //! leader goes on where the last one stopped, and a newer deployment makes the steps of the older one stale.
 
-use crate::consensus::ProposeError;
-use crate::rules::access::Later;
-use crate::rules::deployment::canary;
-use crate::rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
-use crate::rules::deployment::reversal::{self, has_rolled_itself_back};
-use crate::rules::deployment::steps::{Steps, is_in_the_way, may_take};
-use crate::rules::{Failure, IdSource, Moment, Pass, service};
 use crate::runner::Reconciler;
-use crate::store::bounds::COMMAND_BYTES_MAX;
-use crate::store::{Change, Entity, State};
 use shoal_model::command::{
     ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
 };
@@ -24,6 +15,15 @@ use shoal_model::stack::{
     StackPart, Stage, StayReason,
 };
 use shoal_model::{Author, Labels, Meta, ServiceSpec, Timestamp, codec};
+use shoal_rules::access::Later;
+use shoal_rules::deployment::canary;
+use shoal_rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
+use shoal_rules::deployment::reversal::{self, has_rolled_itself_back};
+use shoal_rules::deployment::steps::{Steps, is_in_the_way, may_take};
+use shoal_rules::{Failure, IdSource, Moment, Pass, service};
+use shoal_store::bounds::COMMAND_BYTES_MAX;
+use shoal_store::consensus::ProposeError;
+use shoal_store::{Change, Entity, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,12 +3,12 @@
 //! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of unreachable nodes
 //! alone: a drain reaches them when they come back.
 
-use crate::rules::task::placement_admits;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State};
 use shoal_model::command::StoreAction;
 use shoal_model::{Node, NodeId, Task, TaskState};
+use shoal_rules::task::placement_admits;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 use std::collections::BTreeSet;
 
 /// The leader's loop that ends tasks on nodes that may no longer run them.

@@ -6,13 +6,13 @@ use super::enforcer::Enforcer;
 use super::orchestrator::Orchestrator;
 use super::reaper::Reaper;
 use super::scheduler::SchedulerLoop;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler as _;
-use crate::store::{Entity, State, holds_node};
 use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
 use shoal_model::{
     NodeId, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
 };
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +120,7 @@ impl Forecast {
         }
         for (id, fewest) in &mut self.serving_min {
             let tasks = self.state.tasks_by_service(*id);
-            let serves = |it: &&Arc<Task>| crate::rules::task::in_rotation(&self.state, it);
+            let serves = |it: &&Arc<Task>| shoal_rules::task::in_rotation(&self.state, it);
             *fewest = (tasks.filter(serves).count() as u64).min(*fewest);
         }
         let unseen = std::mem::take(&mut self.unseen).into_iter();

@@ -1,18 +1,18 @@
 //! The loop that surveys the proxies while a release is judged or a route has failures.
 //!
 //! It writes nothing to the store, and keeps nothing beyond its term: a new leader counts from zero. The decisions are those of
-//! [`crate::rules::judge`]. The orchestrator acts on the verdicts, and the loop of the conditions on the alarms.
+//! [`shoal_rules::judge`]. The orchestrator acts on the verdicts, and the loop of the conditions on the alarms.
 
 use crate::judgements::Judgements;
 use crate::netfeed::{NetFeeds, is_ingress_node};
-use crate::rules::judge::{Alarm, Alarms, Lineup, Release, Trial, Verdicts, Watch};
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State};
 use shoal_model::condition::{ConditionKind, Subject};
 use shoal_model::route::RouteKey;
 use shoal_model::survey::Survey;
 use shoal_model::{NodeId, ServiceId, level};
+use shoal_rules::judge::{Alarm, Alarms, Lineup, Release, Trial, Verdicts, Watch};
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The loop that forgets identities and credentials that have expired. The decision is [`clean_up`].
 
-use crate::rules::identities::lifecycle::clean_up;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, State};
+use shoal_rules::identities::lifecycle::clean_up;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, State};
 
 /// What has expired is of no use to anybody, so the periodic full pass is soon enough.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
 //! The loop that clears one-off tasks away. The decision is [`clean_up`].
 
 use super::silence::Silence;
-use crate::rules::one_off::clean_up;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State};
+use shoal_rules::one_off::clean_up;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 
 /// Each pass looks at all one-off tasks, because there are few.
 #[derive(Debug, Default)]

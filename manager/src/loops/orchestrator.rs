@@ -6,12 +6,12 @@
 
 use super::silence::Silence;
 use crate::judgements::{Judgements, Subscription};
-use crate::rules::judge::{Verdict, Verdicts};
-use crate::rules::orchestrator::plan_service;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
-use crate::store::{Change, Entity, State};
 use shoal_model::{Node, ServiceId};
+use shoal_rules::judge::{Verdict, Verdicts};
+use shoal_rules::orchestrator::plan_service;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

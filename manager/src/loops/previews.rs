@@ -1,10 +1,10 @@
-//! The loop that removes previews when they expire. The decisions are in [`crate::rules::preview_removal`].
+//! The loop that removes previews when they expire. The decisions are in [`shoal_rules::preview_removal`].
 
-use crate::rules::{IdSource, Moment, Pass, preview, preview_removal};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State};
 use shoal_model::Timestamp;
 use shoal_model::stack::Expiry;
+use shoal_rules::{IdSource, Moment, Pass, preview, preview_removal};
+use shoal_store::{Change, Entity, State};
 use std::time::Duration;
 
 /// A new leader that finds a preview overdue by more than this has either a wrong clock or a long outage behind it.

@@ -4,14 +4,14 @@
 //! A record is deleted only when nothing of it can still run: its node has reported the end, or has left the cluster,
 //! or has been silent for [`ORPHAN_AFTER`].
 
-use crate::rules::orchestrator::ATTEMPTS_PER_PLACE;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, Entity, State, holds_node};
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume};
+use shoal_rules::orchestrator::ATTEMPTS_PER_PLACE;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

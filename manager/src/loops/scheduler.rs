@@ -3,19 +3,19 @@
 use super::rebalancer::Rebalancer;
 use super::silence::Silence;
 use super::volume_waits::{self, RemovedWriters};
-use crate::rules::allocator::{Addresses, AllocationError};
-use crate::rules::task::is_on_down_node;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{
-    Change, Entity, State, check_affinities, holds_node, is_followed, last_node, predecessor,
-};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::Endpoint;
 use shoal_model::placement::AffinityKind;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
+use shoal_rules::allocator::{Addresses, AllocationError};
+use shoal_rules::task::is_on_down_node;
+use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
+use shoal_store::{
+    Change, Entity, State, check_affinities, holds_node, is_followed, last_node, predecessor,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! For how long nodes have been down, by a clock that never jumps.
 
-use crate::store::State;
 use shoal_model::NodeId;
+use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,12 +2,12 @@
 //!
 //! The factor is stored, because a new leader must judge nodes by the times that the old leader has sent them.
 
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
-use crate::store::{Change, State};
 use shoal_model::Cluster;
 use shoal_model::cluster::SLOWDOWN_MAX;
 use shoal_model::command::{Object, StoreAction};
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, State};
 use std::time::Duration;
 
 /// A cluster of up to this many nodes goes by its settings. The times double whenever the number of nodes has.

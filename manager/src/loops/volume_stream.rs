@@ -3,16 +3,16 @@
 
 use crate::claims::{Lane, NodeReports, found_data, volume_reports};
 use crate::context::Context;
-use crate::rules::volumes::orders::{orders, parties};
-use crate::rules::volumes::stamps::take_report;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{self, Reconciler};
-use crate::store::{Change, Entity, State};
 use crate::volume_feeds::{Feed, VolumeFeeds};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::VolumeReports;
 use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Volume};
+use shoal_rules::volumes::orders::{orders, parties};
+use shoal_rules::volumes::stamps::take_report;
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
 use std::sync::Arc;

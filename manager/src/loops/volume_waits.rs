@@ -1,18 +1,18 @@
 //! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
 //! hold nothing that changes with time.
 
-use crate::rules::access::Later;
-use crate::rules::task::{is_on_down_node, longest_fence_timeout};
-use crate::rules::volumes::changes::{operation, operation_name, set_policy};
-use crate::rules::volumes::placement::check_layout;
-use crate::rules::volumes::protection::followed;
-use crate::rules::volumes::stamps;
-use crate::rules::{IdSource, Moment};
-use crate::store::{State, holds_node, slot_of};
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::volume::{BtrfsSupport, Source, Step, declaration};
 use shoal_model::{NodeId, OperationId, Task, TaskId, Timestamp, Volume, VolumeId, fence};
+use shoal_rules::access::Later;
+use shoal_rules::task::{is_on_down_node, longest_fence_timeout};
+use shoal_rules::volumes::changes::{operation, operation_name, set_policy};
+use shoal_rules::volumes::placement::check_layout;
+use shoal_rules::volumes::protection::followed;
+use shoal_rules::volumes::stamps;
+use shoal_rules::{IdSource, Moment};
+use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

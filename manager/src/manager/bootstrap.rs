@@ -1,9 +1,6 @@
 //! The first entries of a new cluster: its object with authority and tokens, and its first manager.
 
 use crate::ca_server::new_node;
-use crate::consensus::WallClock;
-use crate::rules::IdSource;
-use crate::rules::validate::{self, Invalid};
 use shoal_model::cluster::{JoinSecret, RootCa};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::CertificateResponse;
@@ -13,6 +10,9 @@ use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, Meta, NodeId, NodeRole, RaftNodeId,
 };
+use shoal_rules::IdSource;
+use shoal_rules::validate::{self, Invalid};
+use shoal_store::consensus::WallClock;
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use std::net::SocketAddr;
 use std::time::Duration;

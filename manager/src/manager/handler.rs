@@ -2,11 +2,11 @@
 
 use super::ManagerHandle;
 use crate::loops::volume_stream::serve as serve_volumes;
-use crate::store::role_now;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeRole;
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
+use shoal_store::role_now;
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
 
 #[async_trait]

@@ -6,10 +6,10 @@
 
 use super::member::{self, Joining, MemberRecord};
 use super::place::{self, RaftJoinError};
-use crate::raft::Disk;
 use futures_util::future::BoxFuture;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, level};
+use shoal_raft::Disk;
 use shoal_transport::Connector;
 use std::path::Path;
 use std::time::Duration;

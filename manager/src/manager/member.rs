@@ -1,9 +1,9 @@
 //! The record of this node's place in Raft, on disk, and the directories of its logs.
 
-use crate::raft::{Disk, with_crc, without_crc};
 use serde::{Deserialize, Serialize};
 use shoal_model::RaftNodeId;
 use shoal_model::codec::{self, CodecError};
+use shoal_raft::{Disk, with_crc, without_crc};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,6 @@
 //! Asks the leader for a place in Raft, and notifies it when this manager's address has changed.
 
 use super::member::RecordError;
-use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::role_manager::RoleManager;
 use serde::{Serialize, de::DeserializeOwned};
@@ -12,6 +11,7 @@ use shoal_model::control::{
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, NodeRole, RaftNodeId};
+use shoal_store::consensus::Leadership;
 use shoal_transport::{CallError, Connector, Expect, call};
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Tells the daemon when its listener for the access port may have to change.
 
 use super::ManagerHandle;
-use crate::store::{Change, WatchItem};
 use futures_util::future::BoxFuture;
 use shoal_model::command::ObjectKey;
+use shoal_store::{Change, WatchItem};
 
 impl ManagerHandle {
     /// Ends once the port's settings, a certificate or this node's addresses may be other than at this call.

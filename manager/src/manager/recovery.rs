@@ -2,14 +2,8 @@
 
 use super::member::{self, MemberRecord, RecordError};
 use crate::ca_server::new_node;
-use crate::consensus::WallClock;
 use crate::issuer::{IssueError, Issuer};
-use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
 use crate::role_manager::manager_peers;
-use crate::rules::volumes::changes::after_recovery;
-use crate::rules::{IdSource, entrance, preview, records};
-use crate::store::snapshot::{ImportError, Importer, export};
-use crate::store::{State, Violation, check_invariants, role_now};
 use shoal_model::cluster::UnlockKey;
 use shoal_model::codec::CodecError;
 use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
@@ -17,6 +11,12 @@ use shoal_model::control::CertificateResponse;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp, level};
+use shoal_raft::{Disk, Envelope, KeyError, OpenError, RaftKey};
+use shoal_rules::volumes::changes::after_recovery;
+use shoal_rules::{IdSource, entrance, preview, records};
+use shoal_store::consensus::WallClock;
+use shoal_store::snapshot::{ImportError, Importer, export};
+use shoal_store::{State, Violation, check_invariants, role_now};
 use shoal_transport::Identity;
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use std::io;
@@ -242,7 +242,7 @@ impl Recovery {
     ) -> Result<(), RecoveryError> {
         let name = member::log_dir_name(self.raft_id);
         let path = data_dir.join(&name);
-        raft::seed(disk, &path, key, (self.raft_id, &self.own), &self.state)
+        shoal_raft::seed(disk, &path, key, (self.raft_id, &self.own), &self.state)
             .map_err(|err| RecoveryError::Write { path, err })?;
         MemberRecord { raft_id: self.raft_id }.save(&**disk, data_dir)?;
         if let Err(err) = member::remove_logs(&**disk, data_dir, &name) {
@@ -268,4 +268,26 @@ fn recast(node: &Node, own: NodeId, level: u32) -> Option<StoreAction> {
     let mut next = Node { role, manager: None, ..next };
     next.spec.role = role;
     (next != *node).then(|| StoreAction::Update(Object::Node(Box::new(next))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{CountingIds, ManualClock};
+    use shoal_model::dns_name::DnsName;
+    use shoal_model::{ClusterSpec, testing};
+    use shoal_store::Entity;
+
+    #[test]
+    fn a_restored_cluster_owns_no_record() {
+        let claimed = ["1.0.0.1".parse().unwrap()].into();
+        let owned = DnsName { name: "a.x".to_owned(), claimed, ..DnsName::default() };
+        let mut state = State::unchecked(vec![
+            Entity::Cluster(Arc::new(testing::cluster(ClusterSpec::default()))),
+            Entity::DnsName(Arc::new(owned)),
+        ]);
+        let clock = ManualClock::new(Timestamp::from_seconds(1_000));
+        renew_backup(&mut state, false, &clock, &CountingIds::default()).unwrap();
+        assert_eq!(state.dns_names().count(), 0);
+    }
 }

@@ -2,11 +2,11 @@
 
 use super::ManagerHandle;
 use crate::conditions::lost_quorum;
-use crate::store::WatchItem;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeId;
 use shoal_model::command::ObjectKey;
 use shoal_model::condition::Condition;
+use shoal_store::WatchItem;
 
 impl ManagerHandle {
     /// The node that leads, if this manager has had a recent message from it.

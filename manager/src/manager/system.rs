@@ -1,8 +1,8 @@
 //! Time and ids of a real machine.
 
-use crate::consensus::WallClock;
-use crate::rules::IdSource;
 use shoal_model::Timestamp;
+use shoal_rules::IdSource;
+use shoal_store::consensus::WallClock;
 use std::time::{Duration, SystemTime};
 
 /// The machine's wall clock.

@@ -4,9 +4,6 @@ mod healing;
 
 use super::{Founding, FoundingRequest, ManagerHandle, ManagerOptions, RandomIds, Start};
 use super::{Manager, ManagerError, SystemClock, forget, found};
-use crate::consensus::Leadership;
-use crate::raft::{Placement, RealDisk, Timing};
-use crate::store::check_invariants;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
     AttachContainer, CreateNetwork, CreateService, DetachContainer, GetCluster, GetNode,
@@ -22,6 +19,9 @@ use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, NetworkId, NodeDescription, NodeId, NodeRole,
     NodeState, NodeStatus, ServiceId, ServiceMode, ServiceSpec,
 };
+use shoal_raft::{Placement, RealDisk, Timing};
+use shoal_store::check_invariants;
+use shoal_store::consensus::Leadership;
 use shoal_transport::{
     Connector, Endpoint, EndpointOptions, Expect, Identity, IdentityHandle, JoinToken, NodeKey,
     RpcHandler, ca, join,
@@ -73,7 +73,7 @@ impl Host {
     fn options(&self, start: Start) -> ManagerOptions {
         ManagerOptions {
             data_dir: self.directory.path().join("raft"),
-            key: crate::raft::RaftKey::from_bytes([7; 32]),
+            key: shoal_raft::RaftKey::from_bytes([7; 32]),
             node_id: self.node_id(),
             advertise: self.addr(),
             start,

@@ -1,12 +1,12 @@
 //! The cluster's Raft ticks, in a file beside the log: Raft needs them before it can read the store.
 
-use crate::raft::Disk;
 use shoal_model::cluster::RaftTicks;
 use shoal_model::control::request::GetCluster;
 use shoal_model::control::{ControlRequest, Response as _};
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, codec};
+use shoal_raft::Disk;
 use shoal_transport::{Connector, Expect, call};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -15,12 +15,12 @@
 use super::count::count;
 use super::ingress::{self, Targets};
 use super::records::{has_ingress, is_named_by_node, record};
-use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState};
 use shoal_model::node::FULL_MESH_LABEL;
 use shoal_model::service::Canary;
 use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
 //! The records for proxies: which nodes run one, the routes, the services behind them, and the certificates.
 
 use super::count::count;
-use crate::rules::entrance::{is_ingress_node, is_out_of_service, runs_proxy, unchecked};
-use crate::store::{Change, Entity, Route, State};
 use rustls_pki_types::PrivateKeyDer;
 use shoal_model::certificate::Certificate;
 use shoal_model::cluster::Redacted;
@@ -15,6 +13,8 @@ use shoal_model::netstate::{
 use shoal_model::route::PAGE_BYTES_MAX;
 use shoal_model::route_options::ErrorPages;
 use shoal_model::{NetworkId, Node, Service, ServiceId};
+use shoal_rules::entrance::{is_ingress_node, is_out_of_service, runs_proxy, unchecked};
+use shoal_store::{Change, Entity, Route, State};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -24,20 +24,20 @@ mod traffic;
 #[cfg(test)]
 mod tests;
 
-pub use crate::rules::entrance::is_ingress_node;
 pub use catalogue::view;
 pub use records::is_reachable;
 pub(crate) use records::record;
+pub use shoal_rules::entrance::is_ingress_node;
 pub use term::NotConfirmed;
 pub(crate) use term::{FeedTerm, Leases};
 pub use traffic::{RouteTraffic, Traffic};
 
-use crate::store::{State, Store};
 use parking_lot::Mutex;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::survey::Survey;
 use shoal_model::{NodeId, Version};
+use shoal_store::{State, Store};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,10 +1,6 @@
 //! Pure conversion of stored objects into records for nodes.
 
 use super::ingress;
-use crate::rules::defaults::{moved_port, route_ports};
-use crate::rules::entrance::runs_proxy;
-use crate::rules::task::{in_rotation, is_lost, served_at_last_report};
-use crate::store::{State, role_now};
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
     NetRecord, NetRouted, NetService, STACK_LABEL,
@@ -14,6 +10,10 @@ use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, Service, Task,
     TaskState,
 };
+use shoal_rules::defaults::{moved_port, route_ports};
+use shoal_rules::entrance::runs_proxy;
+use shoal_rules::task::{in_rotation, is_lost, served_at_last_report};
+use shoal_store::{State, role_now};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 

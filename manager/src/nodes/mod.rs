@@ -3,10 +3,10 @@
 //! Address, key and state come from this manager's own copy of the store. That needs no quorum: a full disk may be the
 //! reason why there is none, and the user must still be able to find and free it.
 
-use crate::store::Store;
 use shoal_model::images::Source;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Node, NodeId, NodeState};
+use shoal_store::Store;
 use shoal_transport::Expect;
 use shoal_transport::query::{Directory, Location};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,6 +1,5 @@
 //! Reads the settings of providers, and the secrets that they name.
 
-use crate::store::State;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use rustls_pki_types::CertificateDer;
@@ -8,6 +7,7 @@ use rustls_pki_types::pem::PemObject as _;
 use shoal_http::Url;
 use shoal_model::certificate::{AcmeSettings, ApiAccess, DnsProvider};
 use shoal_model::secret::SecretKind;
+use shoal_store::State;
 
 const TOKEN_BYTES_MAX: usize = 1024;
 

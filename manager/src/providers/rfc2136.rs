@@ -8,11 +8,11 @@ use super::message::{
     TYPE_TXT, alias_in, code_of, count, exchange, question, wire_name, wire_record, words,
 };
 use super::zone::{Edit, Zone};
-use crate::consensus::WallClock;
 use ring::hmac;
 use shoal_model::Timestamp;
 use shoal_model::certificate::TsigAlgorithm;
 use shoal_model::dns_record::{Record, RecordData};
+use shoal_store::consensus::WallClock;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

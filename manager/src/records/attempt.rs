@@ -2,8 +2,6 @@
 
 use crate::context::Context;
 use crate::providers::{Dns, Edit, ProviderError, Zone, dns_provider, ttl_min};
-use crate::rules::records::{self, Found, Goal, Plan};
-use crate::store::State;
 use shoal_model::Timestamp;
 use shoal_model::command::StoreAction;
 use shoal_model::dns_name::DnsName;
@@ -11,6 +9,8 @@ use shoal_model::dns_record::RecordData;
 use shoal_model::error::{chain, printable};
 use shoal_model::id::DnsNameId;
 use shoal_model::quote::Quote;
+use shoal_rules::records::{self, Found, Goal, Plan};
+use shoal_store::State;
 use tracing::{info, warn};
 
 const FAILURE_CHARS_MAX: usize = 400;

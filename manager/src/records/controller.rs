@@ -3,15 +3,15 @@
 use super::attempt::{Attempt, Setback};
 use crate::context::Context;
 use crate::providers::ProviderError;
-use crate::rules::records::{self, Hosts};
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{Jobs, Reconciler};
-use crate::store::{Change, Entity, State};
 use futures_util::FutureExt as _;
 use shoal_backoff::Backoff;
 use shoal_model::Timestamp;
 use shoal_model::dns_name::{DnsName, Obstacle, RecordSettings};
 use shoal_model::id::DnsNameId;
+use shoal_rules::records::{self, Hosts};
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

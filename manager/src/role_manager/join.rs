@@ -1,13 +1,13 @@
 //! A node with a manager's certificate asks for its place in Raft.
 
 use super::RoleManager;
-use crate::rules::Failure;
-use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::{RaftJoinRequest, RaftJoinResponse};
 use shoal_model::node::ManagerStatus;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
+use shoal_rules::Failure;
+use shoal_store::State;
 use shoal_transport::{RpcStream, StreamError};
 
 impl RoleManager {

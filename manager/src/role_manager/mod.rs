@@ -12,17 +12,17 @@ mod root;
 #[cfg(test)]
 mod tests;
 
-use crate::consensus::{Member, ProposeError};
 use crate::context::Context;
 use crate::quorum;
-use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::{self, Jobs, Reconciler};
-use crate::store::{Change, Entity, State};
 use futures_util::FutureExt as _;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
+use shoal_rules::{IdSource, Moment, Pass};
+use shoal_store::consensus::{Member, ProposeError};
+use shoal_store::{Change, Entity, State};
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};

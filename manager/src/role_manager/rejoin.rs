@@ -4,13 +4,13 @@
 //! one, so another leader can go on from any step.
 
 use super::RoleManager;
-use crate::consensus::Member;
-use crate::rules::{Failure, level_refusal, no_cluster};
-use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::RaftRejoinRequest;
 use shoal_model::node::ManagerStatus;
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp, level};
+use shoal_rules::{Failure, level_refusal, no_cluster};
+use shoal_store::State;
+use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
 

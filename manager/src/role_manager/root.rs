@@ -1,10 +1,10 @@
 //! The steps of a rotation of the root certificate: all nodes trust the next root, then it signs, then the former one
 //! is dropped. A node that is down holds the rotation at a step from which it can still return.
 
-use crate::rules::IdSource;
-use crate::store::State;
 use shoal_model::Cluster;
 use shoal_model::cluster::RootRotation;
+use shoal_rules::IdSource;
+use shoal_store::State;
 
 /// The cluster, if a rotation can take its next step.
 pub(super) fn due(state: &State) -> Option<&Cluster> {

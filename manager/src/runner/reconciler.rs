@@ -1,12 +1,12 @@
 //! The cycle of every control loop: wait for changes, plan, and propose the plan.
 
-use crate::consensus::ProposeError;
 use crate::context::Context;
-use crate::rules::{CLOCK_STEP_MAX, IdSource, Moment, Pass};
-use crate::store::{Change, State, WatchItem, Watcher};
 use shoal_model::Author;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_model::time::ClockWatch;
+use shoal_rules::{CLOCK_STEP_MAX, IdSource, Moment, Pass};
+use shoal_store::consensus::ProposeError;
+use shoal_store::{Change, State, WatchItem, Watcher};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

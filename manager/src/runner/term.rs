@@ -1,8 +1,8 @@
 //! Ties work to the terms in which this manager leads.
 
-use crate::consensus::Leadership;
 use crate::context::Context;
 use futures_util::future::BoxFuture;
+use shoal_store::consensus::Leadership;
 
 /// Calls `lead` for each term in which this manager leads, until `context` is cancelled or the manager stops.
 ///

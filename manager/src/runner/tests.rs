@@ -1,15 +1,15 @@
 //! What the runner promises to every loop.
 
 use super::{FULL_PASS_PERIOD, Jobs, Reconciler, run, while_leading};
-use crate::consensus::{Consensus as _, Leadership};
 use crate::context::Context;
-use crate::rules::{IdSource, Moment, Pass};
-use crate::store::{Change, State, Store};
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use futures_util::FutureExt as _;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{NodeId, testing};
+use shoal_rules::{IdSource, Moment, Pass};
 use shoal_spawn::AbortOnDropHandle;
+use shoal_store::consensus::{Consensus as _, Leadership};
+use shoal_store::{Change, State, Store};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};

@@ -3,8 +3,8 @@
 use crate::lifecycle::Lifecycle;
 use futures_util::future::{self, BoxFuture};
 use shoal_api::{PortOps, PortSetup};
-use shoal_manager::rules::port;
 use shoal_model::route::Host;
+use shoal_rules::port;
 use std::collections::BTreeSet;
 
 /// Reads the store of this node's manager. A worker has none, and so never listens.

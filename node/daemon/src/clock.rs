@@ -1,8 +1,8 @@
 //! The system's clocks, for the agent.
 
 use shoal_agent::AgentClock;
-use shoal_manager::consensus::WallClock;
 use shoal_manager::manager::SystemClock;
+use shoal_store::consensus::WallClock;
 
 pub(crate) struct NodeClock;
 

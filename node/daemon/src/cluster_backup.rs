@@ -6,9 +6,6 @@ use shoal_api::{InitOptions, StateRepository};
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::manager::{RandomIds, write_backup};
-use shoal_manager::rules::CLOCK_SETBACK_MAX;
-use shoal_manager::rules::IdSource as _;
-use shoal_manager::store::State;
 use shoal_model::control::ControlRequest;
 use shoal_model::control::request::{
     BackUpCluster, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
@@ -20,6 +17,9 @@ use shoal_model::volume::Repository;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, OperationId, Timestamp, level};
+use shoal_rules::CLOCK_SETBACK_MAX;
+use shoal_rules::IdSource as _;
+use shoal_store::State;
 use shoal_volumes::VolumeError;
 use shoal_volumes::cluster_backup::{self, Contents, Found, SealedState};
 use shoal_wire::v1::cluster::StateSummary;
@@ -61,7 +61,7 @@ enum BackupError {
     #[error("the backups were turned off")]
     TurnedOff,
     #[error(transparent)]
-    Credentials(#[from] shoal_manager::store::RepositoryError),
+    Credentials(#[from] shoal_store::RepositoryError),
     #[error(transparent)]
     Seal(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]

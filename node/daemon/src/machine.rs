@@ -4,14 +4,14 @@ use crate::clock::NodeClock;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
-use shoal_manager::consensus::WallClock;
 use shoal_manager::manager::{Host, RandomIds, SystemClock};
-use shoal_manager::raft::{Disk, Placement, RealDisk};
-use shoal_manager::rules::IdSource;
 use shoal_model::node::DiskShortage;
 use shoal_model::session::ManagerPeer;
 use shoal_model::volume::{BtrfsSupport, Programs};
 use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
+use shoal_raft::{Disk, Placement, RealDisk};
+use shoal_rules::IdSource;
+use shoal_store::consensus::WallClock;
 use shoal_transport::endpoint::BindError;
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, NodeKey, RpcHandler};
@@ -173,7 +173,7 @@ pub enum PortError {
         err: BindError,
     },
     #[error("failed to start the thread of the control port")]
-    Thread(#[source] shoal_manager::raft::StartError),
+    Thread(#[source] shoal_raft::StartError),
     #[error("failed to start the thread of the bulk port")]
     BulkThread(#[source] io::Error),
 }

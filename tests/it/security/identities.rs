@@ -3,11 +3,11 @@
 use crate::harness::{TestCluster, eventually, inside, with_cluster, with_hosts};
 use async_trait::async_trait;
 use shoal_manager::manager::{RandomIds, SystemClock};
-use shoal_manager::raft::{Placement, RealDisk, Timing};
 use shoal_manager::{Manager, ManagerOptions, Start};
 use shoal_model::rpc::Method;
 use shoal_model::{NodeRole, Timestamp};
 use shoal_overlay_net::NodeNetCheck;
+use shoal_raft::{Placement, RealDisk, Timing};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
 use shoal_transport::files::IdentityFiles;
 use shoal_transport::{
@@ -64,8 +64,7 @@ pub(crate) async fn authority(test: &TestCluster, host: &str) -> Authority {
     let own = stored(test, host);
     let manager = Manager::start(ManagerOptions {
         data_dir: copy.join("raft"),
-        key: shoal_manager::raft::RaftKey::load_or_create(&RealDisk, &copy.join("certs/raft.key"))
-            .unwrap(),
+        key: shoal_raft::RaftKey::load_or_create(&RealDisk, &copy.join("certs/raft.key")).unwrap(),
         node_id: own.node_id(),
         advertise: SocketAddr::new(test.cluster().host(host).unwrap().address.into(), 2377),
         start: Start::Join(Vec::new()),

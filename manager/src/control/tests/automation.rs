@@ -2,7 +2,6 @@
 
 use super::{ID, World, spec};
 use crate::automation::{self, Sources};
-use crate::consensus::{Consensus as _, Leadership};
 use crate::context::Context;
 use crate::registries::Registries;
 use crate::testing::{CountingIds, ManualClock};
@@ -27,6 +26,7 @@ use shoal_model::{
     ClusterSpec, IdentityId, Labels, NetworkId, NetworkSpec, NodeId, Service, ServiceId,
     ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, level, testing,
 };
+use shoal_store::consensus::{Consensus as _, Leadership};
 use shoal_transport::query::{Nodes, OwnNode, answer};
 use shoal_transport::{RpcStream, StreamError};
 use std::sync::Arc;

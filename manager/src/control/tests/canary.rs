@@ -1,7 +1,6 @@
 //! Which canaries are refused, and what a service with one refuses.
 
 use super::{ID, World, spec, unknown};
-use crate::consensus::Consensus as _;
 use crate::testing::Applied;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Steering;
@@ -11,6 +10,7 @@ use shoal_model::rpc::RpcError;
 use shoal_model::service::UpdateState;
 use shoal_model::spec::{Mount, MountKind, OnPartition, PortConfig, PublishMode};
 use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, testing};
+use shoal_store::consensus::Consensus as _;
 
 fn shop(version: u32) -> ServiceSpec {
     let routes = vec![RouteSpec::new("shop.test".parse().unwrap(), 80)];

@@ -1,11 +1,11 @@
 //! When a service that 0.1.0 has stored takes on the defaults of a route.
 
 use super::{World, spec};
-use crate::consensus::Consensus as _;
-use crate::rules::guards::services;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::route::RouteSpec;
 use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, level, testing};
+use shoal_rules::guards::services;
+use shoal_store::consensus::Consensus as _;
 use std::collections::BTreeSet;
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! The refusals and warnings that every client gets. The cluster is at the feature level of 0.1.0 throughout.
 
 use super::{ID, World, spec};
-use crate::consensus::{Consensus as _, Leadership};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{ListHeldVolumes, ReviewChange, ReviewService};
 use shoal_model::control::{PlannedChange, Review};
@@ -14,6 +13,7 @@ use shoal_model::volume::{CopyPolicy, SlotKey, VolumePolicy};
 use shoal_model::{
     Labels, Node, NodeId, NodeState, NodeStatus, ServiceSpec, Timestamp, Volume, VolumeId, testing,
 };
+use shoal_store::consensus::{Consensus as _, Leadership};
 use std::time::Duration;
 
 const HOLDER: NodeId = NodeId::from_bits(2);

@@ -2,11 +2,11 @@
 
 use super::{World, spec};
 use crate::conditions::{Inputs, Memory, derive, subjects};
-use crate::consensus::Consensus as _;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::condition::{ConditionKind, Severity};
 use shoal_model::control::request::{CreateService, PlanLabelRoutes, UpdateCluster};
 use shoal_model::{ClusterSpec, ServiceId, Timestamp, level, testing};
+use shoal_store::consensus::Consensus as _;
 
 #[tokio::test]
 async fn an_upgrade_keeps_doubtful_routes_open_until_the_operator_has_reviewed_them() {

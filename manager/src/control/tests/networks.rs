@@ -1,8 +1,6 @@
 //! Networks of the control API, and what services and containers get in them.
 
 use super::{ID, World, spec};
-use crate::consensus::{Consensus, ProposeError};
-use crate::store::check_invariants;
 use crate::testing::Applied;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, Rejection, StoreAction};
 use shoal_model::control::request::{
@@ -20,6 +18,8 @@ use shoal_model::{
     ClusterSpec, ContainerId, Meta, NetworkId, Node, NodeDescription, NodeId, NodeRole, NodeSpec,
     ServiceId, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp, testing,
 };
+use shoal_store::check_invariants;
+use shoal_store::consensus::{Consensus, ProposeError};
 
 const BACKEND: NetworkId = NetworkId::from_bits(100);
 const CONTAINER: ContainerId = ContainerId::from_bytes([7; 32]);

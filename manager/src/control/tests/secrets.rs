@@ -1,13 +1,13 @@
 //! Secrets: the contents of responses, the revisions that are kept, and the writes that the store refuses.
 
 use super::{World, spec};
-use crate::consensus::Consensus as _;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::Steering;
 use shoal_model::control::request::{CreateSecret, ListSecrets, SteerService, UpdateSecret};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::{Labels, Secret, SecretId, level};
+use shoal_store::consensus::Consensus as _;
 
 const ID: SecretId = SecretId::from_bits(9);
 const LIST: ListSecrets = ListSecrets { id: None, config_data: true };

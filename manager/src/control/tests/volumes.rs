@@ -1,9 +1,7 @@
 //! The policies of volumes, their secrets, and what `svc explain` says about copies.
 
 use super::{ID, World, spec};
-use crate::consensus::Consensus as _;
 use crate::loops::forecast::Forecast;
-use crate::store::State;
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, StoreAction};
@@ -13,6 +11,8 @@ use shoal_model::spec::{Mount, MountKind};
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{BackupPolicy, CopyPolicy, Repository, Retention, SlotKey, VolumePolicy};
 use shoal_model::{Labels, NodeId, SecretId, ServiceSpec, Timestamp, Volume, VolumeId, testing};
+use shoal_store::State;
+use shoal_store::consensus::Consensus as _;
 use std::sync::Arc;
 use std::time::Duration;
 

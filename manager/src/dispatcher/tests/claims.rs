@@ -1,7 +1,6 @@
 //! Nodes that lie, flood, or are merely unusual.
 
 use super::{Fixture, NODE, SERVICE, heartbeat, next, task};
-use crate::consensus::Consensus;
 use crate::dispatcher::writer::{Report, Writer};
 use shoal_model::cluster::Trust;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
@@ -14,6 +13,7 @@ use shoal_model::{
     NodeDescription, NodeId, NodeState, NodeStatus, Resources, Service, TaskId, TaskState,
     TaskStatus, Timestamp, codec, level, testing,
 };
+use shoal_store::consensus::Consensus;
 use shoal_transport::RpcStream;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::Ordering;

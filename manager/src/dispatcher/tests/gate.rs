@@ -1,8 +1,6 @@
 //! The drain gate: sessions and feeds over in-memory streams, with an in-memory consensus and paused time.
 
 use super::{Fixture, NODE, heartbeat, next};
-use crate::consensus::{Consensus, Leadership};
-use crate::rules::task::is_lost;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest};
 use shoal_model::network::{
@@ -16,6 +14,8 @@ use shoal_model::{
     Meta, NetworkId, NodeId, NodeStatus, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec,
     TaskState, TaskStatus, Version, testing,
 };
+use shoal_rules::task::is_lost;
+use shoal_store::consensus::{Consensus, Leadership};
 use shoal_transport::RpcStream;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -9,12 +9,12 @@ mod search;
 
 pub(crate) use search::{is_updating, recent_failure};
 
-use crate::rules::{IdSource, Moment, Pass};
-use crate::store::{Change, Entity, State};
 use search::{Finding, Mandate};
 use shoal_model::placement::Rebalance;
 use shoal_model::{Service, ServiceId};
+use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Gain};
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

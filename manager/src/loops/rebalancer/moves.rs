@@ -1,14 +1,14 @@
 //! The steps of one move: start the new task, wait until it has proved itself, stop the old one.
 
 use super::search::{is_updating, movable};
-use crate::rules::orchestrator::{is_current, probation_left, task_for_slot};
-use crate::rules::task::is_on_down_node;
-use crate::rules::{IdSource, Moment, Pass};
-use crate::store::{State, holds_node};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::placement::{FailedMove, Move, Rebalance};
 use shoal_model::{NodeState, Service, Task, TaskState, Timestamp};
+use shoal_rules::orchestrator::{is_current, probation_left, task_for_slot};
+use shoal_rules::task::is_on_down_node;
+use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Relation, Relief};
+use shoal_store::{State, holds_node};
 use std::time::Duration;
 
 /// A new task that comes no closer to serving for this long is given up, unless `--update-deadline` is longer.

@@ -1,11 +1,11 @@
 //! Whether a task of a service should move, and whether it may do so yet.
 
-use crate::rules::orchestrator::is_current;
-use crate::rules::task::in_rotation;
-use crate::store::State;
 use shoal_model::placement::{AffinityKind, FailedMove};
 use shoal_model::{Node, Service, Task, TaskState, Timestamp};
+use shoal_rules::orchestrator::is_current;
+use shoal_rules::task::in_rotation;
 use shoal_scheduler::{Cluster, Levelling, Relation, Relief, TaskRequest, best_move};
+use shoal_store::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

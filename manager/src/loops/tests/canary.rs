@@ -3,13 +3,13 @@
 use super::scripts::step;
 use super::world::World;
 use crate::netfeed;
-use crate::rules::progress;
-use crate::rules::service::{try_out, update};
 use shoal_model::control::Phase;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::route::RouteSpec;
 use shoal_model::service::UpdateStatus;
 use shoal_model::{ServiceMode, ServiceSpec, TaskId};
+use shoal_rules::progress;
+use shoal_rules::service::{try_out, update};
 use std::collections::BTreeSet;
 
 const FOUR: ServiceMode = ServiceMode::Replicated { replicas: 4 };

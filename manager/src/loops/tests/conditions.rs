@@ -3,9 +3,7 @@
 use super::scripts::step;
 use super::world::World;
 use crate::conditions::{Memory, ended, replicas};
-use crate::consensus::Member;
 use crate::loops::conditions::ConditionLoop;
-use crate::rules::ingress_ports::Barrier;
 use crate::runner::Reconciler as _;
 use parking_lot::Mutex;
 use shoal_model::certificate::{Certificate, Source, Trouble};
@@ -15,6 +13,8 @@ use shoal_model::ingress::Outage;
 use shoal_model::route::RouteSpec;
 use shoal_model::task::{ExitCause, ExitRecord};
 use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
+use shoal_rules::ingress_ports::Barrier;
+use shoal_store::consensus::Member;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -62,8 +62,7 @@ fn a_stuck_update_goes_back_unless_it_has_data_or_a_user_holds_it() {
         let mut spec = stored.spec.clone();
         spec.task.container.image = "shop:2".to_owned();
         spec.task.placement.constraints.push("node.hostname==nowhere".to_owned());
-        let update =
-            crate::rules::service::update(&world.state, &stored, spec, false, world.wall());
+        let update = shoal_rules::service::update(&world.state, &stored, spec, false, world.wall());
         world.apply(update.unwrap());
         play(&mut world, "wait 12");
         world

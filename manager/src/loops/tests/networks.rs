@@ -2,9 +2,9 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use crate::rules::allocator;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::{Service, TaskState};
+use shoal_rules::allocator;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! One-off tasks beside the loops that look after replicas.
 
 use super::world::World;
-use crate::rules::one_off::{WAIT_MAX, clean_up, creation};
-use crate::rules::task::in_rotation;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::CreateOneOff;
 use shoal_model::one_off::{OneOffSpec, VolumeAccess};
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::task::ContainerStatus;
 use shoal_model::{Availability, ContainerId, ServiceSpec, Task, TaskId, TaskState, TaskStatus};
+use shoal_rules::one_off::{WAIT_MAX, clean_up, creation};
+use shoal_rules::task::in_rotation;
 use std::collections::BTreeMap;
 
 const ID: TaskId = TaskId::from_bits(7);

@@ -2,12 +2,8 @@
 
 use super::scripts::step;
 use super::world::World;
-use crate::consensus::Consensus as _;
 use crate::context::Context;
 use crate::control::ControlApi;
-use crate::rules::task::in_rotation;
-use crate::rules::volumes::changes::backup_as_of;
-use crate::store::Store;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use proptest::prelude::*;
 use shoal_model::command::StoreAction;
@@ -22,6 +18,10 @@ use shoal_model::session::ManagerPeer;
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::task::ContainerStatus;
 use shoal_model::{NodeState, RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus, Volume};
+use shoal_rules::task::in_rotation;
+use shoal_rules::volumes::changes::backup_as_of;
+use shoal_store::Store;
+use shoal_store::consensus::Consensus as _;
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

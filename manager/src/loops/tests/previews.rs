@@ -6,8 +6,6 @@ use super::volume_steps::{find, volume_step};
 use super::world::{Host, World};
 use crate::conditions::Memory;
 use crate::loops::conditions::ConditionLoop;
-use crate::rules::preview;
-use crate::rules::volumes::changes::after_recovery;
 use crate::runner::Reconciler as _;
 use shoal_model::condition::ConditionKind;
 use shoal_model::mount::MountOptions;
@@ -16,6 +14,8 @@ use shoal_model::spec::{Mount, MountKind};
 use shoal_model::stack::{Content, DeployOptions, Item};
 use shoal_model::volume::found::FoundData;
 use shoal_model::{StackId, level};
+use shoal_rules::preview;
+use shoal_rules::volumes::changes::after_recovery;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);

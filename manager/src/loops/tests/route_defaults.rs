@@ -2,10 +2,10 @@
 
 use super::scripts::step;
 use super::world::World;
-use crate::rules::progress;
 use shoal_model::control::Phase;
 use shoal_model::route::RouteSpec;
 use shoal_model::route_defaults::Defaults;
+use shoal_rules::progress;
 
 fn play(world: &mut World, lines: &str) {
     for line in lines.split(", ") {

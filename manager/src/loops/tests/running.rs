@@ -1,12 +1,9 @@
 //! The loops as they run: on tokio, over an in-memory consensus.
 
-use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use crate::context::Context;
 use crate::loops::orchestrator::Orchestrator;
 use crate::loops::run_while_leading;
-use crate::rules::IdSource;
 use crate::runner;
-use crate::store::{State, Store};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
@@ -15,6 +12,9 @@ use shoal_model::{
     Node, NodeDescription, NodeId, RaftNodeId, Resources, Service, ServiceId, ServiceMode,
     ServiceSpec, TaskState, Timestamp, Version, testing,
 };
+use shoal_rules::IdSource;
+use shoal_store::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
+use shoal_store::{State, Store};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

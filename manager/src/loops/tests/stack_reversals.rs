@@ -2,9 +2,6 @@
 
 use super::stacks::{LONG, PRUNE, deploy, service, shop, stages, web};
 use super::world::World;
-use crate::rules::deployment::order::Order;
-use crate::rules::service::{pinned, update};
-use crate::rules::{rollback, secret};
 use shoal_model::cluster::Redacted;
 use shoal_model::history::Rollout;
 use shoal_model::mount::MountOptions;
@@ -14,6 +11,9 @@ use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{FailureAction, Job, Mount, MountKind, RestartCondition};
 use shoal_model::stack::{CanaryStage, Content, DeployOptions, Item};
 use shoal_model::{ServiceSpec, TaskState};
+use shoal_rules::deployment::order::Order;
+use shoal_rules::service::{pinned, update};
+use shoal_rules::{rollback, secret};
 use std::time::Duration;
 
 const CANARY: DeployOptions = DeployOptions { canary: Some(50), ..PRUNE };

@@ -5,8 +5,6 @@ use super::world::World;
 use crate::control::stack_commit::{next_stack, trial};
 use crate::loops::deployer::{Deployer, EXPIRY};
 use crate::loops::forecast::Forecast;
-use crate::rules::deployment::steps::Steps;
-use crate::rules::{Moment, preview};
 use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
@@ -21,6 +19,8 @@ use shoal_model::stack::{
     StackSecret, StackService,
 };
 use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
+use shoal_rules::deployment::steps::Steps;
+use shoal_rules::{Moment, preview};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,11 +3,11 @@
 use super::canary::{counts, play, running, shop, start};
 use super::world::World;
 use crate::judgements::Judgements;
-use crate::rules::judge::{Release, Verdict};
-use crate::rules::service::update;
 use shoal_model::spec::{FailureAction, UpdateOrder};
 use shoal_model::survey::{Counts, Score, Versions};
 use shoal_model::{ServiceMode, ServiceSpec};
+use shoal_rules::judge::{Release, Verdict};
+use shoal_rules::service::update;
 
 const SCORE: Score = {
     let old = Counts { sent: 11, served: 11, failed: 0 };

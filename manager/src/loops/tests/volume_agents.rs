@@ -5,13 +5,13 @@
 
 use super::world::{Host, World};
 use crate::claims::volume_reports;
-use crate::rules::volumes::orders::orders;
 use shoal_model::error::ReportedError;
 use shoal_model::volume::checks::{CheckVerdict, Share};
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{Fate, Layout, Operation, Source, Step};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
+use shoal_rules::volumes::orders::orders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

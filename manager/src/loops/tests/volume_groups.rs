@@ -2,10 +2,10 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use crate::rules::volumes::failover;
 use shoal_model::RaftNodeId;
 use shoal_model::command::StoreAction;
 use shoal_model::node::ManagerStatus;
+use shoal_rules::volumes::failover;
 
 const DATABASE: &str = "node a\nnode b\nnode c\nbtrfs a\nbtrfs b\nbtrfs c\nservice db 1 volume=data volume=wal\nwait 1";
 

@@ -2,10 +2,10 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use crate::rules::guards::replacement;
-use crate::rules::volumes::stranded;
 use shoal_model::TaskId;
 use shoal_model::control::Rescue;
+use shoal_rules::guards::replacement;
+use shoal_rules::volumes::stranded;
 use std::time::Duration;
 
 const DATABASE: &str =

@@ -2,8 +2,6 @@
 
 use super::world::World;
 use crate::control::{volume, volume_data};
-use crate::rules::volumes::failover;
-use crate::rules::{Failure, IdSource as _, secret};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
@@ -18,6 +16,8 @@ use shoal_model::volume::{
 };
 use shoal_model::zone::Zone;
 use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
+use shoal_rules::volumes::failover;
+use shoal_rules::{Failure, IdSource as _, secret};
 use std::time::Duration;
 
 /// `btrfs NODE`, `slow|quick|broken|mended|damaged|sound NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`,

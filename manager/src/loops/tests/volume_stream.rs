@@ -1,15 +1,15 @@
 //! The feed with the real loops, over streams in memory.
 
-use crate::consensus::Consensus as _;
 use crate::context::Context;
 use crate::loops::volume_stream::serve;
-use crate::store::Store;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::{Held, Progress, VolumeOrders, VolumeReport};
 use shoal_model::volume::{Source, Step};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, testing};
+use shoal_store::Store;
+use shoal_store::consensus::Consensus as _;
 use shoal_transport::RpcStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ async fn leader() -> Context {
     let mut volume =
         Volume { materialized: true, ..Volume::new(VOLUME, "data".to_owned(), HOLDER) };
     volume.status.operation =
-        Some(crate::rules::volumes::changes::operation(MOVE, Source::Holder, TARGET, Timestamp(1)));
+        Some(shoal_rules::volumes::changes::operation(MOVE, Source::Holder, TARGET, Timestamp(1)));
     let nodes =
         [HOLDER, TARGET, STRANGER].map(|id| Object::Node(Box::new(testing::ready_node(id))));
     let objects = nodes.into_iter().chain([Object::Volume(Box::new(volume))]);

@@ -11,10 +11,7 @@ use crate::loops::previews::PreviewLoop;
 use crate::loops::reaper::Reaper;
 use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
-use crate::rules::allocator::Addresses;
-use crate::rules::{CLOCK_STEP_MAX, IdSource, Moment, allocator};
 use crate::runner::Reconciler;
-use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::condition::ConditionKind;
 use shoal_model::network::{
@@ -27,6 +24,9 @@ use shoal_model::{
     NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Resources, Service, ServiceId,
     ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, Version, testing,
 };
+use shoal_rules::allocator::Addresses;
+use shoal_rules::{CLOCK_STEP_MAX, IdSource, Moment, allocator};
+use shoal_store::{State, check_invariants, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

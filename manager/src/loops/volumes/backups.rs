@@ -2,15 +2,15 @@
 //! leaders act on the same time. The same write asks the other volumes of the group for a backup with the same id.
 
 use super::inputs::Inputs;
-use crate::rules::task::in_rotation;
-use crate::rules::volumes::changes::{backed_up_with, fail_backup, update};
-use crate::rules::volumes::commands;
-use crate::rules::{CLOCK_SETBACK_MAX, Pass};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::error::ReportedError;
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};
 use shoal_model::volume::{BackupPolicy, Repository, Source};
 use shoal_model::{OperationId, Timestamp, Volume, level};
+use shoal_rules::task::in_rotation;
+use shoal_rules::volumes::changes::{backed_up_with, fail_backup, update};
+use shoal_rules::volumes::commands;
+use shoal_rules::{CLOCK_SETBACK_MAX, Pass};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

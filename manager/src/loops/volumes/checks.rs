@@ -3,11 +3,11 @@
 
 use super::backups::{is_possible, outcome};
 use super::inputs::Inputs;
-use crate::rules::Pass;
-use crate::store::State;
 use shoal_model::volume::checks::{CheckRecord, Checks};
 use shoal_model::volume::place::{Place, is_same_place};
 use shoal_model::{Timestamp, Volume, level};
+use shoal_rules::Pass;
+use shoal_store::State;
 use std::time::Duration;
 
 /// How often a volume looks for the verdict of a check that another volume runs.

@@ -2,17 +2,17 @@
 //! enough others are whole.
 
 use super::inputs::Inputs;
-use crate::rules::Pass;
-use crate::rules::task::placement_admits;
-use crate::rules::volumes::changes::operation;
-use crate::rules::volumes::failover::sound_copies;
-use crate::rules::volumes::group;
-use crate::rules::volumes::placement::{
-    UnfitNode, check_layout, check_storage, companions, lacks_programs, rank, summary,
-};
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
+use shoal_rules::Pass;
+use shoal_rules::task::placement_admits;
+use shoal_rules::volumes::changes::operation;
+use shoal_rules::volumes::failover::sound_copies;
+use shoal_rules::volumes::group;
+use shoal_rules::volumes::placement::{
+    UnfitNode, check_layout, check_storage, companions, lacks_programs, rank, summary,
+};
 use shoal_scheduler::platform_matches;
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Keeps each node's list of stray data in line with what it has found on its disk, and with the records of volumes.
 
-use crate::rules::volumes::stamps::take_report;
-use crate::store::{Change, Entity, State};
 use shoal_model::command::StoreAction;
 use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Volume, level};
+use shoal_rules::volumes::stamps::take_report;
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the nodes have last found, since this manager leads.

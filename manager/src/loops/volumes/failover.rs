@@ -2,12 +2,12 @@
 //! the fence has run out. See docs/explanations/task-model.md.
 
 use super::inputs::Inputs;
-use crate::rules::Pass;
-use crate::rules::orchestrator::{DownNodes, NodePresence};
-use crate::rules::volumes::failover::automatic;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
 use shoal_model::{Task, TaskState, Volume, VolumeId};
+use shoal_rules::Pass;
+use shoal_rules::orchestrator::{DownNodes, NodePresence};
+use shoal_rules::volumes::failover::automatic;
 use std::time::Duration;
 
 /// The wait after a failover that was given up.

@@ -1,10 +1,10 @@
 //! The inputs of a decision about a volume.
 
 use crate::claims::{CheckedReport, NodeReports};
-use crate::rules::{IdSource, Moment};
-use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume};
+use shoal_rules::{IdSource, Moment};
+use shoal_store::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

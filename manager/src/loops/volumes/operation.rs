@@ -2,18 +2,18 @@
 //! gives the operation up, which opens the volume again on its holder.
 
 use super::inputs::Inputs;
-use crate::rules::task::orphan;
-use crate::rules::volumes::changes::{end_operation, forget_history};
-use crate::rules::volumes::failover::instant;
-use crate::rules::volumes::placement::{UnfitNode, check_tasks, mates};
-use crate::rules::volumes::stamps;
-use crate::rules::{Pass, preview};
-use crate::store::RepositoryError;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};
 use shoal_model::volume::{Fate, Operation, Source, Step};
 use shoal_model::{NodeId, TaskState, Volume, level};
+use shoal_rules::task::orphan;
+use shoal_rules::volumes::changes::{end_operation, forget_history};
+use shoal_rules::volumes::failover::instant;
+use shoal_rules::volumes::placement::{UnfitNode, check_tasks, mates};
+use shoal_rules::volumes::stamps;
+use shoal_rules::{Pass, preview};
+use shoal_store::RepositoryError;
 use std::time::Duration;
 
 /// Nodes report their own failures. Without such a report, the final transfer is given up only after this time plus the

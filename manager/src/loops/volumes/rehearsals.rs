@@ -1,11 +1,11 @@
 //! When a rehearsal is due, which node does it, and how it has ended.
 
 use super::inputs::Inputs;
-use crate::rules::Pass;
-use crate::rules::volumes::group;
-use crate::rules::volumes::rehearsal::{RehearsalError, Setup};
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof, Rehearsal, Rehearsals, Verdict};
 use shoal_model::{NodeState, Timestamp, Volume};
+use shoal_rules::Pass;
+use shoal_rules::volumes::group;
+use shoal_rules::volumes::rehearsal::{RehearsalError, Setup};
 use std::time::Duration;
 
 /// The command that sets `--verify` also makes a backup. The first rehearsal waits this long for that to be asked for.

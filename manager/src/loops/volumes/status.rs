@@ -1,15 +1,15 @@
 //! Brings into a volume what its nodes report and what its services declare.
 
 use super::inputs::Inputs;
-use crate::rules::deployment::binds;
-use crate::rules::task::in_rotation;
-use crate::rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
-use crate::rules::volumes::commands::is_declared_by_deployer;
-use crate::rules::volumes::stamps::confirmed_epoch;
-use crate::rules::volumes::{group, protection};
-use crate::rules::{Pass, preview};
 use shoal_model::volume::{Fate, Step};
 use shoal_model::{NodeId, Volume, level};
+use shoal_rules::deployment::binds;
+use shoal_rules::task::in_rotation;
+use shoal_rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
+use shoal_rules::volumes::commands::is_declared_by_deployer;
+use shoal_rules::volumes::stamps::confirmed_epoch;
+use shoal_rules::volumes::{group, protection};
+use shoal_rules::{Pass, preview};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

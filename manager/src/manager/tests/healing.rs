@@ -2,9 +2,9 @@
 
 use super::{Host, cluster_of_three, create, wait_for};
 use crate::manager::{Manager, ManagerError, ManagerHandle, ManagerOptions, Newcomer, Start};
-use crate::raft::{Disk, DiskFile, RealDisk};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{RaftNodeId, ServiceId};
+use shoal_raft::{Disk, DiskFile, RealDisk};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

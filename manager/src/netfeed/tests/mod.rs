@@ -6,7 +6,6 @@ mod world;
 use super::stream::messages;
 use super::term::{Changed, FeedBatch, FeedTerm, Update};
 use super::{Leases, view};
-use crate::store::{State, Watcher};
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use shoal_model::command::{ObjectKey, StoreAction};
@@ -14,6 +13,7 @@ use shoal_model::netstate::{EndpointId, NetRecord, NetService, NetState, NetUpda
 use shoal_model::network::NetworkAttachment;
 use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{NodeId, NodeState, ServiceId, TaskId, TaskState, Version};
+use shoal_store::{State, Watcher};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! A store with nodes, networks, services and tasks in it, changed entry by entry.
 
-use crate::store::Store;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::ingress::INGRESS_LABEL;
 use shoal_model::network::{
@@ -14,6 +13,7 @@ use shoal_model::{
     ContainerId, Meta, NetworkId, Node, NodeId, NodeState, NodeStatus, Service, ServiceId,
     ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, testing,
 };
+use shoal_store::Store;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 

@@ -8,7 +8,7 @@ use super::error::LifecycleError;
 use super::keys::Keys;
 use super::record::{NodeRecord, agent_folder};
 use shoal_manager::manager::{RecordError, forget, has_member};
-use shoal_manager::raft::{Disk, KeyError, RaftKey};
+use shoal_raft::{Disk, KeyError, RaftKey};
 use shoal_transport::files::IdentityFiles;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_atomic_file::{Durability, state};
-use shoal_manager::raft::{Disk, Envelope, KeyError, OpenError, RaftKey};
 use shoal_model::cluster::UnlockKey;
+use shoal_raft::{Disk, Envelope, KeyError, OpenError, RaftKey};
 use shoal_transport::NodeKey;
 use shoal_transport::files::{FilesError, IdentityFiles};
 use std::path::{Path, PathBuf};

@@ -7,11 +7,11 @@ use super::record::NodeRecord;
 use super::role;
 use super::state::{Member, Role, State};
 use shoal_api::InitOptions;
-use shoal_manager::consensus::Leadership;
 use shoal_manager::manager::{ManagerError, Recovery};
-use shoal_manager::{ManagerHandle, Start, store};
+use shoal_manager::{ManagerHandle, Start};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Availability, ClusterSpec, NodeId, NodeRole};
+use shoal_store::consensus::Leadership;
 use shoal_transport::{Identity, NodeKey};
 use shoal_wire::v1::cluster::StateSummary;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ pub(super) async fn preview(node: &Context) -> Result<StateSummary, RpcError> {
 /// Restores a backup on a manager whose log is lost. It remains the same node, so it keeps its volumes.
 pub(super) async fn restore_in_place(
     node: &Context,
-    state: store::State,
+    state: shoal_store::State,
     options: &InitOptions,
 ) -> Result<NodeId, RpcError> {
     let member = node.state.get().require_member()?;
@@ -142,7 +142,7 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
 async fn take_over(
     node: &Context,
     member: &Member,
-    state: store::State,
+    state: shoal_store::State,
 ) -> Result<NodeId, LifecycleError> {
     let key = node.files.identity.load_or_make_key()?;
     let (plan, identity) = plan(node, state, &key, member.advertise, Availability::Active).await?;
@@ -158,7 +158,7 @@ async fn take_over(
 
 pub(super) async fn plan(
     node: &Context,
-    state: store::State,
+    state: shoal_store::State,
     key: &NodeKey,
     advertise: SocketAddr,
     availability: Availability,
@@ -184,7 +184,7 @@ pub(super) fn write(node: &Context, plan: &Recovery) -> Result<(), LifecycleErro
     Ok(plan.write(&node.machine.raft_disk(), &node.files.raft_folder(), &key)?)
 }
 
-pub(super) fn summary(node: &Context, state: &store::State) -> StateSummary {
+pub(super) fn summary(node: &Context, state: &shoal_store::State) -> StateSummary {
     let own = node.state.get().member().map(|member| member.node_id);
     let managers =
         state.nodes().filter(|it| it.manager.is_some() || it.spec.role == NodeRole::Manager);

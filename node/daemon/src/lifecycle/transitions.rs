@@ -11,7 +11,6 @@ use shoal_agent::agent::SessionState;
 use shoal_api::{InitOptions, JoinOptions};
 use shoal_manager::Start;
 use shoal_manager::manager::{FoundingRequest, found};
-use shoal_manager::store;
 use shoal_model::cluster::{CloudMetadata, DEFAULT_DATA_PATH_PORT, UnlockKey};
 use shoal_model::control::CertificateResponse;
 use shoal_model::error::chain;
@@ -42,7 +41,7 @@ pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<No
 /// Makes this node the only manager of the cluster in a backup.
 pub(super) async fn restore(
     node: &Arc<Context>,
-    mut state: store::State,
+    mut state: shoal_store::State,
     options: &InitOptions,
 ) -> Result<NodeId, RpcError> {
     let (clock, ids) = (node.machine.wall_clock(), node.machine.ids());
@@ -57,7 +56,7 @@ pub(super) async fn restore(
 
 async fn try_restore(
     node: &Arc<Context>,
-    state: store::State,
+    state: shoal_store::State,
     options: &InitOptions,
 ) -> Result<NodeId, LifecycleError> {
     let (listen, advertise) =

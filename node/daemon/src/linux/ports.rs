@@ -5,7 +5,7 @@ use crate::machine::{PortError, PortOptions, Ports};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_agent::images::{Link, Spread};
-use shoal_manager::raft::{Placement, RaftRuntime};
+use shoal_raft::{Placement, RaftRuntime};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle, RpcHandler};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

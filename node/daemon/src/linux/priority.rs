@@ -1,6 +1,6 @@
 //! The system call behind the priority of Raft's threads. The manager has no unsafe code, so it is passed in.
 
-use shoal_manager::raft::Priority;
+use shoal_raft::Priority;
 use std::io;
 
 /// From 1 to 99: above ordinary work, below the kernel's own threads.

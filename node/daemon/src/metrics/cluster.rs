@@ -3,12 +3,12 @@
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType::{Counter, Gauge};
 use shoal_manager::conditions::replicas;
-use shoal_manager::rules::task::in_rotation;
-use shoal_manager::store::State;
 use shoal_model::condition::{Condition, Severity};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::schedule::RunState;
 use shoal_model::{Service, Task, TaskState, Timestamp, Volume};
+use shoal_rules::task::in_rotation;
+use shoal_store::State;
 use std::collections::BTreeMap;
 
 /// The labels of an object, and the object.

@@ -3,11 +3,11 @@
 use super::machine::TestMachine;
 use crate::{Lifecycle, NodeOptions, join_token};
 use shoal_api::{InitOptions, JoinOptions, LocalState};
-use shoal_manager::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ControlRequest;
 use shoal_model::control::request::UpdateNode;
 use shoal_model::{Availability, NodeId, NodeRole, NodeSpec};
+use shoal_store::State;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,18 +1,18 @@
 //! The store's `apply`. Each part of an input is an encoded command, for a store that has objects of most kinds.
 
 use super::target::{Target, hex_lines, joined, parts};
-use shoal_manager::store::snapshot::{self, Importer};
-use shoal_manager::store::{State, check_invariants};
 use shoal_model::codec::{decode, encode};
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::{NodeId, Task, TaskId, TaskState, Timestamp, VolumeId, testing};
+use shoal_store::snapshot::{self, Importer};
+use shoal_store::{State, check_invariants};
 use std::sync::LazyLock;
 
 pub(super) const TARGET: Target = Target { name: "apply", run, seeds, words: "\n~~~\n\x01\0\x01" };
 
 static START: LazyLock<State> =
-    LazyLock::new(|| imported(hex_lines("manager/src/store/tests", "snapshot.hex")));
+    LazyLock::new(|| imported(hex_lines("manager/store/src/tests", "snapshot.hex")));
 
 fn run(input: &[u8]) {
     let mut state = START.clone();

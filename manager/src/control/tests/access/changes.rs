@@ -2,12 +2,8 @@
 
 use super::matrix::{item, restore};
 use super::team::{BANK, NODE, SHOP, as_dan, create, send, with_stacks};
-use crate::consensus::Consensus as _;
 use crate::control::tests::World;
 use crate::loops::deployer::Deployer;
-use crate::rules::Moment;
-use crate::rules::access::Gate;
-use crate::rules::volumes::changes::operation;
 use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use futures_util::StreamExt as _;
@@ -31,6 +27,10 @@ use shoal_model::{
     DeploymentId, Labels, NetworkId, OperationId, SecretId, ServiceId, ServiceSpec, TaskId,
     Timestamp, Version, Volume, VolumeId,
 };
+use shoal_rules::Moment;
+use shoal_rules::access::Gate;
+use shoal_rules::volumes::changes::operation;
+use shoal_store::consensus::Consensus as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -3,10 +3,7 @@
 use super::changes::{run_deployer, update};
 use super::matrix::item;
 use super::team::{BANK, SHOP, as_dan, with_stacks};
-use crate::consensus::Consensus as _;
 use crate::control::tests::World;
-use crate::rules::judge::Verdict;
-use crate::rules::{Moment, orchestrator};
 use crate::testing::CountingIds;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::access::{Actor, Grant, GrantChange, Identity, Role};
@@ -24,6 +21,9 @@ use shoal_model::stack::{
 };
 use shoal_model::survey::Score;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, Timestamp};
+use shoal_rules::judge::Verdict;
+use shoal_rules::{Moment, orchestrator};
+use shoal_store::consensus::Consensus as _;
 use std::collections::BTreeMap;
 
 const APP: ServiceId = ServiceId::from_bits(7);

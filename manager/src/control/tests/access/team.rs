@@ -1,6 +1,5 @@
 //! A cluster with the stacks `shop` and `bank`, and with `dan` and `vera`, who deploy and view `shop`.
 
-use crate::consensus::Consensus as _;
 use crate::control::tests::World;
 use shoal_model::access::{
     Actor, CredentialDigest, CredentialKind, Grant, IdentityKind, NewCredential, Role,
@@ -22,6 +21,7 @@ use shoal_model::{
     ClusterSpec, DeploymentId, IdentityId, Labels, NetworkId, NetworkSpec, NodeId, SecretId,
     ServiceId, ServiceSpec, TaskId, Volume, VolumeId, level, testing,
 };
+use shoal_store::consensus::Consensus as _;
 use std::time::Duration;
 
 pub(super) const NODE: NodeId = NodeId::from_bits(1);

@@ -1,0 +1,133 @@
+//! How Raft's storage and start fail.
+
+use super::crypt::KeyError;
+use shoal_model::RaftNodeId;
+use shoal_model::codec::CodecError;
+pub(crate) use shoal_model::error::chain;
+use shoal_store::snapshot::ImportError;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why the log or a snapshot can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// A file operation failed.
+    #[error("failed to {verb} `{path}`")]
+    Io {
+        /// `read`, `write`, `list`…
+        verb: &'static str,
+        /// The file or directory.
+        path: PathBuf,
+        #[source]
+        err: io::Error,
+    },
+    /// Acknowledged entries may be lost, so nothing is repaired here: the manager must join as a new member.
+    #[error("`{path}` is damaged at byte {offset}: {reason}")]
+    Damaged {
+        path: PathBuf,
+        offset: u64,
+        /// A description of the mismatch.
+        reason: String,
+    },
+    /// A newer binary wrote the file.
+    #[error(
+        "`{path}` has format {format} with cipher {cipher}, but this binary reads format 1 with \
+         cipher 1"
+    )]
+    UnknownFormat { path: PathBuf, format: u8, cipher: u8 },
+    /// The key file does not belong to these files.
+    #[error("`{path}` was encrypted with a different key than the one in the key file")]
+    WrongKey { path: PathBuf },
+    /// The bytes are intact but can't be decoded.
+    #[error("failed to decode a record of `{path}`")]
+    Undecodable {
+        path: PathBuf,
+        #[source]
+        err: CodecError,
+    },
+    /// A file of the log is not there.
+    #[error("`{path}` is missing")]
+    Missing {
+        /// The file that should be there.
+        path: PathBuf,
+    },
+    /// The files that are there can be read, but entries are in none of them.
+    #[error(
+        "the log in `{path}` lacks entries up to {index}: its snapshot or a segment is missing"
+    )]
+    Incomplete { path: PathBuf, index: u64 },
+    /// Records that were synced are gone from the end of the log.
+    #[error("the log has lost its last records, as `{path}` shows")]
+    Shortened { path: PathBuf },
+    /// A leader has found out that the log has gone back.
+    #[error(
+        "the log in `{path}` has lost entries that this manager had acknowledged to the leader"
+    )]
+    Forgetful { path: PathBuf },
+    /// The entries do not follow each other.
+    #[error("the log in `{path}` has entry {found} after entry {last}")]
+    Gap {
+        path: PathBuf,
+        /// The last entry before the gap.
+        last: u64,
+        /// The first behind it.
+        found: u64,
+    },
+    /// The state in a snapshot is not understood.
+    #[error("failed to load the state in `{path}`")]
+    State {
+        path: PathBuf,
+        #[source]
+        err: ImportError,
+    },
+}
+
+impl LogError {
+    /// Whether the disk has lost or changed something. An I/O error may pass, and bytes that match their checksum but are
+    /// not understood come from a newer binary.
+    pub const fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged { .. }
+            | Self::WrongKey { .. }
+            | Self::Missing { .. }
+            | Self::Incomplete { .. }
+            | Self::Shortened { .. }
+            | Self::Forgetful { .. }
+            | Self::Gap { .. } => true,
+            Self::Io { .. }
+            | Self::UnknownFormat { .. }
+            | Self::Undecodable { .. }
+            | Self::State { .. } => false,
+        }
+    }
+
+    pub(crate) fn io(verb: &'static str, path: &Path, err: io::Error) -> Self {
+        Self::Io { verb, path: path.to_owned(), err }
+    }
+}
+
+/// Why Raft did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// The log or the snapshot could not be opened.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The timing is not possible.
+    #[error("invalid Raft timing: {reason}")]
+    Timing {
+        /// Which relation does not hold.
+        reason: String,
+    },
+    /// A thread could not be started.
+    #[error("failed to start the thread `{name}`")]
+    Thread {
+        name: &'static str,
+        #[source]
+        err: io::Error,
+    },
+    /// The Raft library rejected the stored state.
+    #[error("Raft {raft_id} did not start: {reason}")]
+    Raft { raft_id: RaftNodeId, reason: String },
+}

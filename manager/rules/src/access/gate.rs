@@ -1,0 +1,102 @@
+//! The checks of one request, in the order in which the leader makes them.
+
+use super::sight::{Sight, needs_admin};
+use super::texts::Censor;
+use super::{answer, request, stacks, writes};
+use crate::Failure;
+use shoal_model::Version;
+use shoal_model::access::Access;
+use shoal_model::command::StoreAction;
+use shoal_model::control::{ControlRequest, ControlResponse};
+use shoal_model::stack::Item;
+use shoal_store::State;
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+
+/// A request that a caller who is no admin may make.
+#[derive(Debug)]
+pub struct Gate {
+    access: Access,
+    request: ControlRequest,
+    /// The version of the state in which the request was admitted.
+    admitted_at: Version,
+}
+
+impl Gate {
+    /// Admits a request, or refuses it.
+    pub fn open(state: &State, access: &Access, request: &ControlRequest) -> Result<Self, Failure> {
+        let gate =
+            Self { access: access.clone(), request: request.clone(), admitted_at: state.version() };
+        match request::admit(gate.sight(state), request) {
+            Ok(()) => Ok(gate),
+            // The refusal of a spec may name the object that is in its way.
+            Err(failure) => Err(gate.failure(state, failure)),
+        }
+    }
+
+    /// Whether a refusal of [`Self::open`] may only mean that an earlier attempt has succeeded.
+    pub fn finds_it_done(request: &ControlRequest, refusal: &Failure) -> bool {
+        request::is_removal(request) && refusal.error.code == shoal_model::rpc::ErrorCode::NotFound
+    }
+
+    /// Admits the request again if its handler decides from a newer state.
+    pub fn readmit(&self, state: &State) -> Result<(), Failure> {
+        if state.version() == self.admitted_at {
+            return Ok(());
+        }
+        request::admit(self.sight(state), &self.request)
+    }
+
+    /// Checks the whole version of the stack `name` that the request is about to commit.
+    pub fn admit_version(
+        &self,
+        state: &State,
+        name: &str,
+        items: &[&Item],
+        is_preview: bool,
+    ) -> Result<(), Failure> {
+        stacks::version(self.sight(state), name, items, is_preview)
+    }
+
+    /// Checks the actions that the handler has computed from `state`.
+    pub fn admit_writes(&self, state: &State, actions: &[StoreAction]) -> Result<(), Failure> {
+        if request::is_about_own_login(&self.request) {
+            return Ok(());
+        }
+        writes::admit(self.sight(state), actions)
+    }
+
+    /// The answer as the caller may see it.
+    pub fn answer(
+        &self,
+        state: &State,
+        frames: Vec<ControlResponse>,
+    ) -> Result<Vec<ControlResponse>, Failure> {
+        let shown: Option<Vec<_>> = self.with_censor(state, |censor| {
+            frames.into_iter().map(|frame| answer::frame(censor, &self.request, frame)).collect()
+        });
+        let mut shown =
+            shown.ok_or_else(|| needs_admin("the answer tells of more than your stacks"))?;
+        shown.retain(|frame| !answer::is_emptied(frame));
+        Ok(shown)
+    }
+
+    /// The failure as the caller may see it.
+    pub fn failure(&self, state: &State, mut failure: Failure) -> Failure {
+        self.with_censor(state, |censor| censor.text(&mut failure.error.message));
+        failure
+    }
+
+    fn with_censor<T>(&self, state: &State, work: impl FnOnce(Censor<'_>) -> T) -> T {
+        // Few texts name a hidden object. JSON has the ids of the request in the form in which texts have them.
+        let written = LazyCell::new(|| serde_json::to_string(&self.request).unwrap_or_default());
+        let words = LazyCell::new(|| {
+            written.split(|letter| !super::texts::is_in_name(letter)).collect::<BTreeSet<&str>>()
+        });
+        work(Censor { sight: self.sight(state), is_own_word: &|word| words.contains(word) })
+    }
+
+    const fn sight<'a>(&'a self, state: &'a State) -> Sight<'a> {
+        Sight { state, access: &self.access }
+    }
+}

@@ -1,0 +1,37 @@
+//! What a caller who is no admin may do and see. See docs/explanations/access.md.
+//!
+//! An admin's request never comes here. Any other passes a [`Gate`]:
+//!
+//! 1. `request` classifies it, finds the stacks of its objects, and asks for the caller's role there. `objects`, `stacks`
+//!    and `volumes` have the details, and `spec` holds each spec to a list of what is allowed.
+//! 2. The handler decides. If it does so from a newer state, the request is admitted again in that state.
+//! 3. `writes` checks that the entry touches only objects of the caller's stacks.
+//! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and warnings.
+//!
+//! `later` checks the specs that the leader itself makes current for a deployer, at the time when it does.
+//!
+//! An object that the caller may not see does not exist for it: `Sight` reports it like an unknown one.
+
+mod answer;
+mod gate;
+mod later;
+mod objects;
+mod request;
+mod sight;
+mod spec;
+mod stacks;
+mod texts;
+mod views;
+mod volumes;
+mod writes;
+
+pub use answer::event;
+pub use gate::Gate;
+pub use later::Later;
+pub(crate) use objects::refuse_shared_secret;
+pub use sight::Sight;
+pub(crate) use spec::is_confined;
+pub use spec::locked_stacks;
+pub use stacks::no_versions;
+pub use texts::censor;
+pub use views::certificate;

@@ -1,0 +1,267 @@
+//! What a deployer may do with services, tasks, networks and secrets.
+
+use super::sight::{Sight, id_taken, name_taken, needs_admin};
+use super::spec::{self, Check};
+use crate::Failure;
+use shoal_model::access::Role;
+use shoal_model::control::Steering;
+use shoal_model::control::request::{
+    CreateNetwork, CreateOneOff, CreateSecret, CreateService, PlanChanges, SteerService,
+    UpdateSecret, UpdateService,
+};
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::{
+    Labels, RecordedStack, Secret, Service, ServiceId, ServiceSpec, TaskId, history,
+};
+use shoal_store::State;
+use std::collections::btree_map::{BTreeMap, Entry};
+
+impl<'a> Sight<'a> {
+    /// Checks that the caller may change and enter the objects of a stack, and returns its name.
+    pub(super) fn open(self, stack: Option<&str>) -> Result<&str, Failure> {
+        let stack = self.deployed(stack)?;
+        spec::unlocked(self.state, stack)?;
+        Ok(stack)
+    }
+
+    fn deployed(self, stack: Option<&str>) -> Result<&str, Failure> {
+        self.require_deployer(stack)?;
+        stack.ok_or_else(|| needs_admin("the object belongs to no stack"))
+    }
+
+    /// As [`Self::open`], for the stack that the labels of a new object ask for.
+    fn open_asked<'s>(self, kind: &str, labels: &'s Labels) -> Result<&'s str, Failure> {
+        self.open(Some(self.asked(kind, labels)?))
+    }
+
+    fn asked<'s>(self, kind: &str, labels: &'s Labels) -> Result<&'s str, Failure> {
+        self.require_anywhere(Role::Deployer)?;
+        let Some(stack) = RecordedStack::asked_by(labels) else {
+            let message = format!(
+                "permission denied: a {kind} outside of a stack needs the role `admin`: deploy it with a stack, or add \
+                 `--label {STACK_LABEL}=STACK`"
+            );
+            return Err(Failure::new(ErrorCode::PermissionDenied, message));
+        };
+        self.require(Role::Deployer, Some(stack))?;
+        Ok(stack)
+    }
+
+    /// Holds the specs that `list` names to what a deployer of the stack may set.
+    pub(super) fn check(
+        self,
+        stack: &'a str,
+        list: impl FnOnce(&mut Check<'a>),
+    ) -> Result<(), Failure> {
+        let mut check = Check::new(self.state, self.access, stack);
+        list(&mut check);
+        check.finish()
+    }
+}
+
+/// One check for each stack of a request with many objects, so that a stack is opened once and not for each of them.
+struct Checks<'a> {
+    sight: Sight<'a>,
+    by_stack: BTreeMap<&'a str, Check<'a>>,
+}
+
+impl<'a> Checks<'a> {
+    const fn new(sight: Sight<'a>) -> Self {
+        Self { sight, by_stack: BTreeMap::new() }
+    }
+
+    /// As [`Sight::open`], and also returns the check of the stack.
+    fn open(&mut self, stack: Option<&'a str>) -> Result<(&'a str, &mut Check<'a>), Failure> {
+        let sight = self.sight;
+        let stack = sight.deployed(stack)?;
+        let check = match self.by_stack.entry(stack) {
+            Entry::Occupied(opened) => opened.into_mut(),
+            Entry::Vacant(new) => {
+                sight.open(Some(stack))?;
+                new.insert(Check::new(sight.state, sight.access, stack))
+            }
+        };
+        Ok((stack, check))
+    }
+
+    fn open_services(&mut self, ids: &[ServiceId]) -> Result<(), Failure> {
+        let sight = self.sight;
+        ids.iter().try_for_each(|id| self.open(sight.service(*id)?.stack()).map(drop))
+    }
+
+    /// Checks a spec for the service of its name, whether that exists or not. Returns the stack of that service.
+    fn service(&mut self, spec: &'a ServiceSpec) -> Result<&'a str, Failure> {
+        let sight = self.sight;
+        let holder = sight.state.service_by_name(&spec.name).map(|stored| stored.stack());
+        let visible = holder.filter(|stack| sight.sees(*stack));
+        let (stack, check) = self.open(match visible {
+            Some(stack) => stack,
+            None => Some(sight.asked("service", &spec.labels)?),
+        })?;
+        if holder.is_some() && visible.is_none() {
+            // A spec that would be refused anyway must not tell whether its name is taken.
+            sight.check(stack, |check| check.service(spec))?;
+            return Err(name_taken("service", &spec.name));
+        }
+        check.service(spec);
+        Ok(stack)
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        self.by_stack.into_values().try_for_each(Check::finish)
+    }
+}
+
+pub(super) fn create_service(sight: Sight<'_>, request: &CreateService) -> Result<(), Failure> {
+    let stack = sight.open_asked("service", &request.spec.labels)?;
+    sight.check(stack, |check| check.service(&request.spec))?;
+    check_id(sight.state.service(request.id).map(|stored| stored.stack()), stack, request.id)
+}
+
+pub(super) fn review_service(sight: Sight<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
+    let mut checks = Checks::new(sight);
+    checks.service(spec)?;
+    checks.finish()
+}
+
+pub(super) fn update_service(sight: Sight<'_>, request: &UpdateService) -> Result<(), Failure> {
+    let stored = sight.service(request.id)?;
+    let wanted =
+        if request.rollback { stored.previous_spec.as_deref() } else { Some(&*request.spec) };
+    change_service(sight, stored, wanted)
+}
+
+pub(super) fn steer(sight: Sight<'_>, request: &SteerService) -> Result<(), Failure> {
+    let stored = sight.service(request.id)?;
+    let number = match request.steering {
+        Steering::Abort => stored.history.last_completed().map(|version| version.number),
+        Steering::RollBackTo(number) => Some(number),
+        Steering::Pause | Steering::Resume | Steering::Promote | Steering::Run { .. } => None,
+    };
+    change_service(sight, stored, number.and_then(|number| revived(stored, number)).as_ref())
+}
+
+/// The spec that a service gets if it returns to a version. `None`: it does not keep that one.
+fn revived(service: &Service, number: u64) -> Option<ServiceSpec> {
+    let version = service.versions().find(|version| version.number == number)?;
+    Some(history::restored(&version.spec, &service.spec))
+}
+
+/// `wanted` is the spec that the change gives the service, if it gives it one.
+fn change_service(
+    sight: Sight<'_>,
+    stored: &Service,
+    wanted: Option<&ServiceSpec>,
+) -> Result<(), Failure> {
+    let stack = sight.open(stored.stack())?;
+    sight.check(stack, |check| wanted.into_iter().for_each(|spec| check.service(spec)))
+}
+
+pub(super) fn open_service(sight: Sight<'_>, id: ServiceId) -> Result<(), Failure> {
+    sight.open(sight.service(id)?.stack()).map(drop)
+}
+
+/// Without any service, the request is about the whole cluster.
+pub(super) fn rebalance(sight: Sight<'_>, ids: &[ServiceId]) -> Result<(), Failure> {
+    if ids.is_empty() {
+        return Err(needs_admin("no service is named"));
+    }
+    Checks::new(sight).open_services(ids)
+}
+
+/// A task may be older than its service's spec, so its own spec counts too.
+pub(super) fn enter(sight: Sight<'_>, id: TaskId) -> Result<(), Failure> {
+    let task = sight.task(id)?;
+    spec::enterable(sight.state, sight.deployed(task.stack())?, task)
+}
+
+pub(super) fn create_one_off(sight: Sight<'_>, request: &CreateOneOff) -> Result<(), Failure> {
+    let stored = sight.service(request.service_id)?;
+    let stack = sight.open(stored.stack())?;
+    sight.check(stack, |check| check.one_off(&request.spec))?;
+    check_id(sight.state.task(request.id).map(|task| task.stack()), stack, request.id)
+}
+
+pub(super) fn create_network(sight: Sight<'_>, request: &CreateNetwork) -> Result<(), Failure> {
+    let stack = sight.open_asked("network", &request.spec.labels)?;
+    sight.check(stack, |check| check.network(request.id, &request.spec))?;
+    check_id(sight.state.network(request.id).map(|stored| stored.stack()), stack, request.id)
+}
+
+pub(super) fn create_secret(sight: Sight<'_>, request: &CreateSecret) -> Result<(), Failure> {
+    let stack = sight.open_asked(request.spec.kind.as_str(), &request.spec.labels)?;
+    sight.check(stack, |check| check.secret(&request.spec))?;
+    check_id(sight.state.secret(request.id).map(|stored| stored.stack()), stack, request.id)
+}
+
+pub(super) fn update_secret(sight: Sight<'_>, request: &UpdateSecret) -> Result<(), Failure> {
+    let stack = open_secret(sight, sight.secret(request.id)?)?;
+    sight.check(stack, |check| check.secret(&request.spec))
+}
+
+/// Checks that the caller may change or remove a secret, and returns its stack.
+pub(super) fn open_secret<'a>(sight: Sight<'a>, stored: &'a Secret) -> Result<&'a str, Failure> {
+    let stack = sight.open(stored.stack())?;
+    sight.check(stack, |check| check.secret(&stored.spec))?;
+    refuse_shared_secret(sight.state, stored)?;
+    Ok(stack)
+}
+
+/// New data would reach the tasks and the routes of the other stack.
+pub(crate) fn refuse_shared_secret(state: &State, secret: &Secret) -> Result<(), Failure> {
+    let is_outside = |service: &Service| service.stack() != secret.stack();
+    if state.secret_users(secret.id).any(is_outside)
+        || state.route_secret_users(secret).any(|route| is_outside(route.service))
+    {
+        let spec = &secret.spec;
+        let why = format!("{} `{}` is also used outside of its stack", spec.kind, spec.name);
+        return Err(needs_admin(why));
+    }
+    Ok(())
+}
+
+/// A plan shows the specs before and after, so it needs the same rights as the change.
+pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failure> {
+    let PlanChanges { remove, networks, secrets, services, roll_back, roll_back_to } = request;
+    sight.require_anywhere(Role::Deployer)?;
+    // The services may name the networks and the secrets of the same plan.
+    let mut checks = Checks::new(sight);
+    checks.open_services(remove)?;
+    for id in roll_back {
+        let stored = sight.service(*id)?;
+        let wanted = match roll_back_to {
+            Some(number) => revived(stored, *number),
+            None => stored.previous_spec.as_deref().cloned(),
+        };
+        let (_, check) = checks.open(stored.stack())?;
+        wanted.iter().for_each(|spec| check.service(spec));
+    }
+    let state = sight.state;
+    for new in networks {
+        let (stack, check) = checks.open(Some(sight.asked("network", &new.spec.labels)?))?;
+        check_id(state.network(new.id).map(|stored| stored.stack()), stack, new.id)?;
+        check.network(new.id, &new.spec);
+    }
+    for new in secrets {
+        let asked = sight.asked(new.spec.kind.as_str(), &new.spec.labels)?;
+        let (stack, check) = checks.open(Some(asked))?;
+        check_id(state.secret(new.id).map(|stored| stored.stack()), stack, new.id)?;
+        check.secret(&new.spec);
+    }
+    for new in services {
+        let stack = checks.service(&new.spec)?;
+        check_id(state.service(new.id).map(|stored| stored.stack()), stack, new.id)?;
+    }
+    checks.finish()
+}
+
+/// A handler takes an object that has the caller's id for the result of an earlier attempt. `holder` is the stack of that
+/// object, if there is one.
+fn check_id(
+    holder: Option<Option<&str>>,
+    stack: &str,
+    id: impl std::fmt::Display,
+) -> Result<(), Failure> {
+    if holder.is_none_or(|holder| holder == Some(stack)) { Ok(()) } else { Err(id_taken(id)) }
+}

@@ -1,0 +1,244 @@
+//! Collects the refusals of one request, and has the rules for names and labels, which all kinds of objects share.
+
+use super::neighbours::Neighbours;
+use crate::Failure;
+use shoal_model::access::allowance::Allowed;
+use shoal_model::access::{Access, MissingGrant, Role};
+use shoal_model::error::printable;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::{Labels, NetworkId, Service, ServiceSpec, is_named_after};
+use shoal_store::State;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+/// The most refusals in one answer, and the most characters of each.
+const REFUSALS_MAX: usize = 20;
+const REFUSAL_CHARS_MAX: usize = 1_000;
+
+const DENIED: &str = "permission denied: ";
+
+/// Shoal and Docker's tools act on labels with these beginnings, or a later version may.
+const RESERVED_LABELS: [&str; 2] = ["com.docker.", "shoal."];
+
+/// Why specs are checked.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion<'a> {
+    /// A deployer asks for them, or the leader does in its place.
+    Request(&'a Access),
+    /// They are stored. Only what a container can do with them counts, and not what they are called or have claimed.
+    Stored,
+}
+
+/// Checks the specs of one stack against the list. Each method adds its refusals, and [`Self::finish`] returns them all.
+pub(crate) struct Check<'a> {
+    pub(super) state: &'a State,
+    pub(super) stack: &'a str,
+    pub(super) occasion: Occasion<'a>,
+    pub(super) allowed: Vec<&'a Allowed>,
+    /// The names of the networks that the request declares, by the ids that its services use.
+    pub(super) declared_networks: BTreeMap<NetworkId, String>,
+    /// How many of them do not exist yet.
+    pub(super) new_networks: usize,
+    /// The leader drops the backups that a preview declares.
+    pub(super) is_preview: bool,
+    /// The place in the files and the object, with which each refusal begins.
+    pub(super) place: String,
+    pub(super) subject: String,
+    pub(super) refusals: Vec<String>,
+    /// Specs that the stack had until now. Their routes and ports need no grant, unless another stack has them.
+    pub(super) inherited: Vec<&'a ServiceSpec>,
+    /// Set for an automatic rollback: the refusals of the spec that it leaves, which are no reason to stay with that.
+    pub(super) tolerated: Option<Vec<String>>,
+    pub(super) neighbours: Neighbours<'a>,
+    /// Whether other stacks of the caller are locked, as far as that has mattered.
+    pub(super) locks: RefCell<BTreeMap<String, bool>>,
+}
+
+impl<'a> Check<'a> {
+    /// For a request of a caller that is a deployer of `stack`.
+    pub(crate) fn new(state: &'a State, access: &'a Access, stack: &'a str) -> Self {
+        Self::on(Occasion::Request(access), state, stack)
+    }
+
+    pub(super) fn on(occasion: Occasion<'a>, state: &'a State, stack: &'a str) -> Self {
+        Self {
+            state,
+            stack,
+            occasion,
+            allowed: state.allowed_to(stack).collect(),
+            declared_networks: BTreeMap::new(),
+            new_networks: 0,
+            is_preview: state.stack_by_name(stack).is_some_and(|found| found.expiry.is_some()),
+            place: String::new(),
+            subject: String::new(),
+            refusals: Vec::new(),
+            inherited: Vec::new(),
+            tolerated: None,
+            neighbours: Neighbours::new(state, stack),
+            locks: RefCell::default(),
+        }
+    }
+
+    /// Says that the request creates the stack as a preview.
+    pub(crate) const fn creates_preview(&mut self) {
+        self.is_preview = true;
+    }
+
+    /// Says that the routes and ports of these specs are the stack's, although no service has them at the moment.
+    pub(crate) fn inherits(&mut self, specs: Vec<&'a ServiceSpec>) {
+        self.inherited = specs;
+    }
+
+    /// Ends the check.
+    ///
+    /// # Errors
+    /// One line for each refusal.
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        if self.refusals.is_empty() {
+            return Ok(());
+        }
+        let lines = self.refusals.join("\n") + &self.for_all_previews().unwrap_or_default();
+        Err(Failure::new(ErrorCode::PermissionDenied, format!("{DENIED}{lines}")))
+    }
+
+    /// A last line for a preview, because the commands in its refusals would not help the next one.
+    fn for_all_previews(&self) -> Option<String> {
+        let Occasion::Request(access) = self.occasion else { return None };
+        if !self.is_preview || !self.refusals.iter().any(|line| line.contains("an admin can run")) {
+            return None;
+        }
+        let grants = access.grants().iter().filter(|grant| grant.role == Role::Deployer);
+        let own = grants.flat_map(|grant| &grant.stacks).filter(|own| own.matches(self.stack));
+        let prefixes = own.filter(|own| own.as_str().ends_with('*') && own.as_str() != "*");
+        let prefix = prefixes.max_by_key(|own| own.as_str().len())?;
+        Some(format!(
+            "\nThat covers only this preview. For all of them, put '{prefix}' in place of the stack's name, and a \
+             wildcard such as '*.preview.example.com' in place of a host name."
+        ))
+    }
+
+    pub(super) fn begin(&mut self, kind: &str, name: &str) {
+        self.subject = format!("{kind} `{name:.100}`");
+    }
+
+    pub(super) fn refuse(&mut self, field: &str, problem: impl Display) {
+        if self.refusals.len() >= REFUSALS_MAX {
+            return;
+        }
+        let line = format!("{}{}: `{field}`: {problem}", self.place, self.subject);
+        let line = printable(&line, REFUSAL_CHARS_MAX);
+        let is_tolerated = self.tolerated.as_ref().is_some_and(|lines| lines.contains(&line));
+        if !is_tolerated && !self.refusals.contains(&line) {
+            self.refusals.push(line);
+        }
+    }
+
+    /// Refuses what no grant and no allowance opens. `what` completes "only an admin can".
+    pub(super) fn admins_only(&mut self, is_set: bool, field: &str, what: impl Display) {
+        if is_set {
+            self.refuse(field, format_args!("only an admin can {what}"));
+        }
+    }
+
+    /// Refuses what the stack is not allowed, and names the command that allows it.
+    pub(super) fn require_allowed(&mut self, entry: &Allowed, field: &str, problem: impl Display) {
+        if !self.allowed.contains(&entry) {
+            let stack = self.stack;
+            let hint = format!("an admin can run `shoal stack allow {stack} {entry}`");
+            self.refuse(field, format_args!("{problem}: {hint}"));
+        }
+    }
+
+    pub(super) fn require_grant(&mut self, field: &str, granted: Result<(), MissingGrant>) {
+        if let Err(missing) = granted {
+            self.refuse(field, missing.reason());
+        }
+    }
+
+    pub(super) const fn caller(&self) -> Option<&'a Access> {
+        match self.occasion {
+            Occasion::Request(access) => Some(access),
+            Occasion::Stored => None,
+        }
+    }
+
+    pub(super) const fn is_stored(&self) -> bool {
+        matches!(self.occasion, Occasion::Stored)
+    }
+
+    /// Whether a service gets back a spec that it had. What concerns no other stack is not looked at then.
+    pub(super) const fn is_rollback(&self) -> bool {
+        self.tolerated.is_some()
+    }
+
+    pub(super) fn is_own(&self, stack: Option<&str>) -> bool {
+        stack == Some(self.stack)
+    }
+
+    /// The stack's service of this name.
+    pub(super) fn own_service(&self, name: &str) -> Option<&'a Service> {
+        let found = self.state.service_by_name(name).map(|service| &**service);
+        found.filter(|service| self.is_own(service.stack()))
+    }
+
+    /// Whether a new object of the stack may have this name.
+    pub(super) fn is_own_name(&self, name: &str) -> bool {
+        is_named_after(name, self.stack) && !self.neighbours.is_of_longer_stack(name)
+    }
+
+    /// Whether the name leads to an object of the stack, now or once that is created. `holder` has the stack of the
+    /// object that has the name now.
+    pub(super) fn is_own_object(&self, name: &str, holder: Option<Option<&str>>) -> bool {
+        holder.map_or_else(|| self.is_own_name(name), |stack| self.is_own(stack))
+    }
+
+    /// Checks the name of an object that is created or changed.
+    pub(super) fn name(&mut self, name: &str, holder: Option<Option<&str>>) {
+        if self.is_stored() || self.is_own_object(name, holder) {
+            return;
+        }
+        let stack = self.stack;
+        if is_named_after(name, stack) {
+            self.refuse("Name", "the name belongs to another stack: choose another");
+        } else {
+            self.refuse("Name", format_args!("a deployer's names must begin with `{stack}_`"));
+        }
+    }
+
+    /// Checks that the labels ask for this stack.
+    pub(super) fn stack_label(&mut self, labels: &Labels) {
+        if !self.is_stored() && !self.is_rollback() && !labels.contains_key(STACK_LABEL) {
+            let stack = self.stack;
+            self.refuse("Labels", format_args!("add the label `{STACK_LABEL}={stack}`"));
+        }
+    }
+
+    /// Refuses the reserved labels other than the `harmless` ones, unless the object `has` them already.
+    pub(super) fn labels(
+        &mut self,
+        field: &str,
+        labels: &Labels,
+        has: Option<&Labels>,
+        harmless: &[&str],
+    ) {
+        if self.is_stored() || self.is_rollback() {
+            return;
+        }
+        let stack = self.stack;
+        for (key, value) in labels {
+            if key == STACK_LABEL {
+                if value != stack {
+                    self.refuse(field, format_args!("`{STACK_LABEL}` must be `{stack}`"));
+                }
+                continue;
+            }
+            let lower = key.to_ascii_lowercase();
+            let is_new = has.and_then(|has| has.get(key)) != Some(value);
+            let is_reserved = RESERVED_LABELS.iter().any(|start| lower.starts_with(start))
+                && !harmless.contains(&key.as_str());
+            self.admins_only(is_new && is_reserved, field, format_args!("set the label `{key}`"));
+        }
+    }
+}

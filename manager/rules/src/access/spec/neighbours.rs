@@ -1,0 +1,165 @@
+//! What a check needs to know of other stacks.
+//!
+//! Each part is gathered when it is first needed, from the one state that the check has. So a large deployment walks the store
+//! once, and a change that has no volumes mostly does not walk it at all.
+
+use shoal_model::volume::sharing;
+use shoal_model::{NetworkId, Service, TaskSpec, is_named_after};
+use shoal_store::State;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The surroundings of one stack.
+pub(super) struct Neighbours<'a> {
+    state: &'a State,
+    stack: &'a str,
+    longer_stacks: OnceCell<BTreeSet<&'a str>>,
+    volumes: OnceCell<Volumes<'a>>,
+    mounts: OnceCell<Mounts>,
+    names: RefCell<BTreeMap<NetworkId, Rc<BTreeSet<String>>>>,
+}
+
+/// The names of the volumes that concern the stack.
+#[derive(Default)]
+pub(super) struct Volumes<'a> {
+    pub(super) own: BTreeSet<&'a str>,
+    /// Those that are named after the stack, but are another stack's on some node, or have a driver or options there.
+    pub(super) closed: BTreeSet<&'a str>,
+}
+
+/// The volumes that services outside of the stack mount.
+#[derive(Default)]
+struct Mounts {
+    /// The names that have no placeholder.
+    names: BTreeSet<String>,
+    /// The text before the placeholder of the others, if it is named after the stack.
+    starts: BTreeSet<String>,
+}
+
+impl<'a> Neighbours<'a> {
+    pub(super) const fn new(state: &'a State, stack: &'a str) -> Self {
+        Self {
+            state,
+            stack,
+            longer_stacks: OnceCell::new(),
+            volumes: OnceCell::new(),
+            mounts: OnceCell::new(),
+            names: RefCell::new(BTreeMap::new()),
+        }
+    }
+
+    /// Whether `name` is one of those that a stack with a longer name gives its objects.
+    pub(super) fn is_of_longer_stack(&self, name: &str) -> bool {
+        let mut starts = name.match_indices('_').map(|(end, _)| &name[..end]);
+        starts
+            .any(|start| is_named_after(start, self.stack) && self.longer_stacks().contains(start))
+    }
+
+    /// Whether a service outside of the stack mounts the volume, or could.
+    pub(super) fn is_mounted(&self, name: &str) -> bool {
+        let Mounts { names, starts } = self.mounts();
+        names.contains(name) || starts.iter().any(|start| name.starts_with(start))
+    }
+
+    /// Whether some volume whose name begins with `start` is not the stack's to use. `start` is named after the stack.
+    pub(super) fn has_foreign_volume_from(&self, start: &str) -> bool {
+        let Mounts { names, starts } = self.mounts();
+        let mut closed = self.longer_stacks().iter().chain(&self.volumes().closed);
+        self.is_of_longer_stack(start)
+            || self.is_mounted(start)
+            || closed.any(|name| name.starts_with(start))
+            || names.iter().chain(starts).any(|name| name.starts_with(start))
+    }
+
+    /// The names in lower case that the foreign services in a network answer to. `is_foreign` must be the same in each call.
+    pub(super) fn names_in(
+        &self,
+        network: NetworkId,
+        is_foreign: impl Fn(&Service) -> bool,
+    ) -> Rc<BTreeSet<String>> {
+        let gather = || {
+            let mut found = BTreeSet::new();
+            for service in self.state.services_in(network).filter(|service| is_foreign(service)) {
+                let spec = &service.spec;
+                for (_, aliases) in attachments(&spec.task).filter(|(id, _)| *id == network) {
+                    let names = aliases.iter().chain([&spec.name]);
+                    found.extend(names.map(|name| name.to_ascii_lowercase()));
+                }
+            }
+            Rc::new(found)
+        };
+        Rc::clone(self.names.borrow_mut().entry(network).or_insert_with(gather))
+    }
+
+    pub(super) fn volumes(&self) -> &Volumes<'a> {
+        self.volumes.get_or_init(|| {
+            let (state, stack) = (self.state, self.stack);
+            let mut found = Volumes::default();
+            for volume in state.volumes() {
+                let name = volume.name.as_str();
+                let is_plain =
+                    sharing::is_local_driver(&volume.driver) && volume.options.is_empty();
+                let is_own = volume.stack() == Some(stack);
+                let is_closed = is_named_after(name, stack) && !(is_own && is_plain);
+                found.own.extend(is_own.then_some(name));
+                found.closed.extend(is_closed.then_some(name));
+            }
+            found
+        })
+    }
+
+    /// The stacks whose names could be those of this stack's objects, as `shop_eu` is for `shop`.
+    fn longer_stacks(&self) -> &BTreeSet<&'a str> {
+        self.longer_stacks.get_or_init(|| {
+            let state = self.state;
+            let of_services = state.services().filter_map(|service| service.stack());
+            let of_networks = state.networks().filter_map(|network| network.stack());
+            let of_secrets = state.secrets().filter_map(|secret| secret.stack());
+            let of_volumes = state.volumes().filter_map(|volume| volume.stack());
+            let deployed = state.stacks().map(|deployed| deployed.name.as_str());
+            let all =
+                of_services.chain(of_networks).chain(of_secrets).chain(of_volumes).chain(deployed);
+            all.filter(|other| is_named_after(other, self.stack)).collect()
+        })
+    }
+
+    fn mounts(&self) -> &Mounts {
+        self.mounts.get_or_init(|| {
+            let (state, stack) = (self.state, self.stack);
+            let mut found = Mounts::default();
+            for service in state.services().filter(|service| service.stack() != Some(stack)) {
+                found.add(service, stack);
+            }
+            found
+        })
+    }
+}
+
+impl Mounts {
+    fn add(&mut self, service: &Service, stack: &str) {
+        for name in service.spec.task.named_volumes() {
+            let name = with_service_name(name, &service.spec.name);
+            match name.split_once("{{") {
+                Some((start, _)) if is_named_after(start, stack) => {
+                    self.starts.insert(start.to_owned());
+                }
+                Some(_) => {}
+                None => {
+                    self.names.insert(name);
+                }
+            }
+        }
+    }
+}
+
+/// The networks of the tasks, each with their aliases in it.
+pub(super) fn attachments(task: &TaskSpec) -> impl Iterator<Item = (NetworkId, &Vec<String>)> {
+    let overlays = task.networks.iter().map(|network| (network.network_id, &network.aliases));
+    overlays.chain(task.local_networks.iter().map(|network| (network.network_id, &network.aliases)))
+}
+
+/// A name with the one placeholder filled in that has the same value for all tasks of a service.
+pub(super) fn with_service_name(name: &str, service: &str) -> String {
+    name.replace("{{.Service.Name}}", service).replace("{{ .Service.Name }}", service)
+}

@@ -1,0 +1,172 @@
+//! A service, and the spec of its tasks.
+
+use super::check::Check;
+use crate::images;
+use shoal_model::automation::Autoscale;
+use shoal_model::placement::{Affinity, AffinityKind};
+use shoal_model::probe::{self, Probe};
+use shoal_model::resources::ResourceRequirements;
+use shoal_model::schedule::Schedule;
+use shoal_model::spec::{Job, OnPartition, Placement, RestartPolicy, UpdateConfig};
+use shoal_model::{ServiceMode, ServiceSpec, TaskSpec};
+
+/// The label in which a stack notes the image as its file names it.
+const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+impl<'a> Check<'a> {
+    /// Checks what a service gains if the leader takes it back from `present` to `earlier`.
+    pub(crate) fn rollback(&mut self, present: &ServiceSpec, earlier: &'a ServiceSpec) {
+        self.inherits(vec![earlier]);
+        self.tolerated = Some(Vec::new());
+        self.service(present);
+        self.tolerated = Some(std::mem::take(&mut self.refusals));
+        self.service(earlier);
+    }
+
+    /// Checks the spec that a service gets, also by a rollback.
+    pub(crate) fn service(&mut self, spec: &ServiceSpec) {
+        let ServiceSpec {
+            name,
+            labels,
+            task,
+            endpoint,
+            routes,
+            volumes,
+            affinities,
+            // These concern the registry of the image, and are checked with it.
+            registry_auth: _,
+            follow_image_s: _,
+            // These say how many tasks there are, and when they are replaced. There are no quotas.
+            mode: ServiceMode::Replicated { replicas: _ } | ServiceMode::Global,
+            on_partition: None | Some(OnPartition::Stop | OnPartition::Keep),
+            job: None | Some(Job { max_concurrent: _ }),
+            schedule: None | Some(Schedule { times: _, zone: _, overlap: _ }),
+            autoscale,
+            update,
+            rollback,
+            down_limit_ms: _,
+            auto_rebalance: _,
+            rebalance_after_ms: _,
+            has_rollback: _,
+            update_deadline_ms: _,
+            ignores_requests: _,
+            promote_after_ms: _,
+            drain_timeout_ms: _,
+            omitted: _,
+        } = spec;
+        own_tasks_only(autoscale.as_ref(), [update, rollback]);
+        self.begin("service", name);
+        // Each change of a stack checks all of its stored services, so those look up nothing that can't lock it.
+        if !self.is_stored() {
+            self.name(name, self.state.service_by_name(name).map(|stored| stored.stack()));
+            self.stack_label(labels);
+            let has = self.own_service(name).map(|own| &own.spec.labels);
+            self.labels("Labels", labels, has, &[IMAGE_LABEL]);
+            self.traefik_labels(spec);
+        }
+        self.task(task, name);
+        self.names_in_networks(spec);
+        self.registry_auth(spec);
+        self.endpoint(endpoint, name);
+        routes.iter().for_each(|route| self.route(route));
+        volumes.iter().for_each(|(volume, policy)| self.declared_policy(volume, name, policy));
+        affinities.iter().for_each(|affinity| self.affinity(affinity));
+    }
+
+    pub(super) fn task(&mut self, task: &TaskSpec, service: &str) {
+        let TaskSpec {
+            container,
+            log_driver,
+            generic_resources,
+            readiness,
+            liveness,
+            // `task_networks` checks these.
+            networks: _,
+            node_network: _,
+            network_options: _,
+            local_networks: _,
+            // There are no quotas, and a deployer may use every node.
+            resources:
+                ResourceRequirements {
+                    limits: _,
+                    pids_limit: _,
+                    reservations: _,
+                    swap_bytes: _,
+                    swappiness: _,
+                },
+            placement:
+                Placement { constraints: _, spread: _, max_replicas_per_node: _, platforms: _ },
+            restart: RestartPolicy { condition: _, delay_ns: _, max_attempts: _, window_ns: _ },
+            force_update: _,
+        } = task;
+        self.container(container, service);
+        self.task_networks(task);
+        log_driver.iter().for_each(|driver| self.log_driver(driver));
+        let what = "reserve generic resources, which can bring devices along";
+        self.admins_only(!generic_resources.is_empty(), "Resources.GenericResources", what);
+        readiness.iter().chain(liveness).for_each(stays_in_task);
+    }
+
+    /// A service keeps the credentials that it has, which may be an admin's.
+    fn registry_auth(&mut self, spec: &ServiceSpec) {
+        if !self.is_stored()
+            && !self.is_rollback()
+            && let Some(own) = self.own_service(&spec.name)
+            && let Err(why) = images::check_credentials(&own.spec, spec)
+        {
+            self.refuse("Image", why);
+        }
+    }
+
+    /// `Apart` binds the other service too, and `Near` tells where it runs.
+    fn affinity(&mut self, affinity: &Affinity) {
+        let Affinity {
+            service,
+            kind: AffinityKind::Near | AffinityKind::Apart,
+            label: _,
+            is_preference: _,
+        } = affinity;
+        let holder = self.state.service_by_name(service).map(|other| other.stack());
+        let is_outside = !self.is_stored() && !self.is_own_object(service, holder);
+        let what = format_args!("place it by `{service}`, which is not a service of the stack");
+        self.admins_only(is_outside, "Placement", what);
+    }
+}
+
+/// No form of a probe names a host.
+fn stays_in_task(probe: &Probe) {
+    let Probe { check, interval_ms: _, timeout_ms: _, retries: _, start_period_ms: _ } = probe;
+    let (None
+    | Some(
+        probe::Check::Command(_)
+        | probe::Check::Http { port: _, path: _ }
+        | probe::Check::Tcp { port: _ }
+        | probe::Check::Grpc { port: _, service: _ },
+    )) = probe::Check::parse(check);
+}
+
+/// The autoscaler reads only the load of the service's own tasks, and an update replaces only those.
+fn own_tasks_only(autoscale: Option<&Autoscale>, rollouts: [&UpdateConfig; 2]) {
+    let (None
+    | Some(Autoscale {
+        min: _,
+        max: _,
+        cpu_percent: _,
+        memory_percent: _,
+        down_delay_ms: _,
+        warm_up_ms: _,
+    })) = autoscale;
+    let [
+        UpdateConfig {
+            parallelism: _,
+            delay_ns: _,
+            failure_action: _,
+            monitor_ns: _,
+            max_failure_permille: _,
+            order: _,
+            states_stop_first: _,
+            states_pause: _,
+        },
+        _,
+    ] = rollouts;
+}

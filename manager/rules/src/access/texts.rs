@@ -1,0 +1,106 @@
+//! Takes the names and the ids of hidden objects out of errors, warnings and explanations.
+//!
+//! The rules write these texts without knowing their reader, and the store keeps some of them. They name an object in
+//! backticks, so a quoted word counts as a name. Outside of backticks only an id does, and a word with an underscore.
+
+use super::sight::Sight;
+use shoal_model::access::Access;
+use shoal_model::secret::SecretKind;
+use shoal_model::task::Refusal;
+use shoal_store::State;
+
+/// Stands for a name or an id.
+const HIDDEN: &str = "<hidden>";
+
+/// Rewrites a stored text, such as the reason of a condition, for a reader who may not see all stacks.
+pub fn censor(state: &State, access: &Access, text: &mut String) {
+    if !access.sees(None) {
+        Censor { sight: Sight { state, access }, is_own_word: &|_| false }.text(text);
+    }
+}
+
+/// Rewrites the texts of one answer.
+#[derive(Clone, Copy)]
+pub(super) struct Censor<'a> {
+    pub(super) sight: Sight<'a>,
+    /// Whether the caller has written this word itself. Hiding it would tell that such an object exists.
+    pub(super) is_own_word: &'a dyn Fn(&str) -> bool,
+}
+
+impl Censor<'_> {
+    pub(super) fn text(self, text: &mut String) {
+        if text.is_empty() {
+            return;
+        }
+        let pieces = text.split('`').enumerate();
+        let pieces: Vec<_> =
+            pieces.map(|(index, piece)| self.piece(piece, index % 2 == 1)).collect();
+        *text = pieces.join("`");
+    }
+
+    pub(super) fn texts<'t>(self, texts: impl IntoIterator<Item = &'t mut String>) {
+        texts.into_iter().for_each(|text| self.text(text));
+    }
+
+    pub(super) fn refusals(self, refusals: &mut [Refusal]) {
+        self.texts(refusals.iter_mut().flat_map(|refusal| [&mut refusal.reason, &mut refusal.fix]));
+    }
+
+    fn piece(self, piece: &str, is_quoted: bool) -> String {
+        // A service may be named like a command, such as `run` in `shoal svc run`.
+        let mut command_words = if piece.starts_with("shoal ") { 3 } else { 0 };
+        let mut shown = String::with_capacity(piece.len());
+        for part in piece.split_inclusive(|letter| !is_in_name(letter)) {
+            let word = part.trim_end_matches(|letter| !is_in_name(letter)).trim_end_matches('.');
+            let may_be_name = (is_quoted && command_words == 0) || word.contains('_');
+            command_words -= usize::from(command_words > 0);
+            let is_hidden = self.is_hidden_id(word) || (may_be_name && self.is_hidden_name(word));
+            shown.push_str(if is_hidden && !(self.is_own_word)(word) { HIDDEN } else { word });
+            shown.push_str(&part[word.len()..]);
+        }
+        shown
+    }
+
+    fn is_hidden_id(self, word: &str) -> bool {
+        let sight = self.sight;
+        let state = sight.state;
+        let stacks = [
+            word.parse().ok().and_then(|id| state.service(id)).map(|service| service.stack()),
+            word.parse().ok().and_then(|id| state.task(id)).map(|task| task.stack()),
+            word.parse().ok().and_then(|id| state.volume(id)).map(|volume| volume.stack()),
+        ];
+        let network = word.parse().ok().and_then(|id| state.network(id));
+        let secret = word.parse().ok().and_then(|id| state.secret(id));
+        stacks.into_iter().flatten().any(|stack| !sight.sees(stack))
+            || network.is_some_and(|network| !sight.sees_network(network))
+            || secret.is_some_and(|secret| !sight.sees_secret(secret))
+    }
+
+    /// Objects of different kinds may have one name. It stays if the caller sees any of them.
+    fn is_hidden_name(self, word: &str) -> bool {
+        let sight = self.sight;
+        let state = sight.state;
+        // The name of a task is that of its service, a dot, and more.
+        let of_task = word.split_once('.').map_or(word, |(service, _)| service);
+        let secrets = [SecretKind::Secret, SecretKind::Config]
+            .map(|kind| state.secret_by_name(kind, word).map(|secret| sight.sees_secret(secret)));
+        let others = [
+            state.service_by_name(of_task).map(|service| sight.sees(service.stack())),
+            state.network_by_name(word).map(|network| sight.sees_network(network)),
+            state.stack_by_name(word).map(|_| sight.sees(Some(word))),
+        ];
+        let leaving = state.services_removed().filter(|service| service.spec.name == of_task);
+        let volumes = state.volumes().filter(|volume| volume.name == word);
+        let stacks =
+            leaving.map(|service| service.stack()).chain(volumes.map(|volume| volume.stack()));
+        let named = secrets.into_iter().chain(others).flatten();
+        let mut seen = named.chain(stacks.map(|stack| sight.sees(stack))).peekable();
+        seen.peek().is_some()
+            && !seen.any(|is_seen| is_seen)
+            && !state.nodes().any(|node| node.display_name() == word)
+    }
+}
+
+pub(super) const fn is_in_name(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.')
+}

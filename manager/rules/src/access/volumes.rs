@@ -1,0 +1,179 @@
+//! What a deployer may do with volumes and their backups.
+//!
+//! It can't vouch for a machine or name a path of one: declaring a holder off and adopting data are for admins.
+
+use super::sight::{Sight, needs_admin};
+use crate::Failure;
+use crate::preview::{may_name, outsiders};
+use shoal_model::access::Role;
+use shoal_model::control::request::{ReplaceVolumeData, RestoreVolumes};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::volume::restore::{Goal, NamedVolume};
+use shoal_model::volume::status::BackupChoice;
+use shoal_model::volume::{Repository, Source, VolumePolicy, sharing};
+use shoal_model::{NodeId, Volume, VolumeId, is_named_after};
+
+/// Checks that the caller may change a volume, and returns it with its stack.
+pub(super) fn open(sight: Sight<'_>, id: VolumeId) -> Result<(&Volume, &str), Failure> {
+    let volume = sight.volume(id)?;
+    let stack = sight.open(volume.stack())?;
+    refuse_shared(sight, volume, stack)?;
+    Ok((volume, stack))
+}
+
+/// The node may keep a volume that the cluster forgets. A later mount would then get its driver and options unchecked.
+pub(super) fn remove(sight: Sight<'_>, id: VolumeId) -> Result<(), Failure> {
+    let (volume, _) = open(sight, id)?;
+    if sharing::is_local_driver(&volume.driver) && volume.options.is_empty() {
+        return Ok(());
+    }
+    Err(needs_admin(format_args!("volume `{}` has a driver or options", volume.name)))
+}
+
+/// An operation stops the tasks that mount the volume, and the commands of its policy run in them.
+pub(super) fn refuse_shared(sight: Sight<'_>, volume: &Volume, stack: &str) -> Result<(), Failure> {
+    let state = sight.state;
+    let mut names = outsiders(state, stack).flat_map(|other| other.spec.task.named_volumes());
+    let claimants = state.volume_claimants(volume);
+    if names.any(|name| may_name(name, &volume.name))
+        || state.volume_tasks(volume.id).any(|task| task.stack() != Some(stack))
+        || claimants.iter().any(|(service, _)| service.stack() != Some(stack))
+    {
+        let name = &volume.name;
+        return Err(needs_admin(format_args!("volume `{name}` is also used outside of its stack")));
+    }
+    Ok(())
+}
+
+pub(super) fn set_policy(
+    sight: Sight<'_>,
+    id: VolumeId,
+    policy: &VolumePolicy,
+) -> Result<(), Failure> {
+    let (volume, stack) = open(sight, id)?;
+    // The backups that an admin has set up don't keep a deployer from changing the rest.
+    let mut changed = policy.clone();
+    changed.backup.take_if(|_| policy.backup == volume.policy.backup);
+    sight.check(stack, |check| check.volume_policy(&volume.name, &changed))
+}
+
+pub(super) fn replace(sight: Sight<'_>, request: &ReplaceVolumeData) -> Result<(), Failure> {
+    open(sight, request.volume_id)?;
+    refuse_declaration(request.holder_is_off)?;
+    match request.source {
+        Source::Holder | Source::Copy | Source::Empty => Ok(()),
+        Source::Backup { .. } => Err(needs_admin(
+            "unlike `shoal volume restore`, this request does not check whose backup it restores",
+        )),
+        Source::Local(_) => Err(needs_admin("it takes data from the disk of a node")),
+    }
+}
+
+/// The leader adds the volumes of the group, and chooses the backups. [`check_restore`] sees those when they are written.
+pub(super) fn restore(sight: Sight<'_>, request: &RestoreVolumes) -> Result<(), Failure> {
+    let (source, target) = match &request.goal {
+        Goal::Group(named) | Goal::Only(named) | Goal::Choice(named) => (named, named),
+        Goal::Into { source, target } => (source, target),
+        Goal::All => return Err(needs_admin("it restores the volumes of all stacks")),
+    };
+    let source = record_of(sight, source)?;
+    let stack = sight.state.stack_for_volume(&source);
+    if sight.state.volume(source.id).is_none() && (stack.is_none() || !sight.sees(stack)) {
+        let message = format!(
+            "permission denied: none of your stacks has a volume `{}`, and only an admin reads the backups of one \
+             that is gone: deploy its stack first",
+            source.name
+        );
+        return Err(Failure::new(ErrorCode::PermissionDenied, message));
+    }
+    let stack = sight.open(stack)?;
+    refuse_declaration(request.holder_is_off)?;
+    check_repository(sight, &source, stack, &request.repository)?;
+    let target = record_of(sight, target)?;
+    if sight.state.volume(target.id).is_none() {
+        return sight.check(stack, |check| check.volume(&target.name));
+    }
+    if open(sight, target.id)?.1 != stack {
+        return Err(needs_admin("the two volumes belong to different stacks"));
+    }
+    Ok(())
+}
+
+/// The stored volume, or else a record with nothing but the name.
+pub(super) fn record_of(sight: Sight<'_>, named: &NamedVolume) -> Result<Volume, Failure> {
+    match named.id {
+        Some(id) => sight.volume(id).cloned(),
+        None => Ok(Volume::new(VolumeId::MIN, named.name.clone(), NodeId::MIN)),
+    }
+}
+
+/// Checks that a backup which a volume of `stack` is to get is one of that stack. Several stacks may share a repository.
+pub(super) fn check_restore(
+    sight: Sight<'_>,
+    stack: &str,
+    choice: &BackupChoice,
+) -> Result<(), Failure> {
+    if is_backup_of(sight, stack, &choice.volume, choice.volume_id) {
+        return Ok(());
+    }
+    Err(needs_admin("the backup is of a volume outside of the stack"))
+}
+
+/// Whether a backup of the volume with this name and id has data of `stack`. The volume may be gone.
+pub(super) fn is_backup_of(
+    sight: Sight<'_>,
+    stack: &str,
+    name: &str,
+    id: Option<VolumeId>,
+) -> bool {
+    let is_meant = |volume: &Volume| volume.name == name || Some(volume.id) == id;
+    let mut known = sight.state.volumes().filter(|volume| is_meant(volume)).peekable();
+    if known.peek().is_none() {
+        let is_closer = |other: &str| other.len() > stack.len() && is_named_after(name, other);
+        return is_named_after(name, stack)
+            && !sight.state.stacks().any(|other| is_closer(&other.name));
+    }
+    known.all(|volume| volume.stack() == Some(stack))
+}
+
+/// A manager's daemon needs the credentials to list the backups for the caller, and never shows them.
+pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Result<(), Failure> {
+    sight.require_anywhere(Role::Deployer)?;
+    let state = sight.state;
+    let is_own = |stack: Option<&str>| sight.deploys(stack);
+    let has_it = state.volumes().filter(|volume| is_own(volume.stack())).any(|volume| {
+        volume
+            .stack()
+            .is_some_and(|stack| check_repository(sight, volume, stack, repository).is_ok())
+    });
+    // After a loss, only the services still name the volumes.
+    let declares_it = || {
+        let own = state.live_services().filter(|service| is_own(service.stack()));
+        let mut policies = own.flat_map(|service| service.spec.volumes.values());
+        policies.any(|policy| writes_to(policy, repository))
+    };
+    if has_it || declares_it() {
+        return Ok(());
+    }
+    Err(needs_admin("no volume of your stacks may use that repository"))
+}
+
+fn check_repository(
+    sight: Sight<'_>,
+    volume: &Volume,
+    stack: &str,
+    repository: &Repository,
+) -> Result<(), Failure> {
+    if writes_to(&volume.policy, repository) {
+        return Ok(());
+    }
+    sight.check(stack, |check| check.repository(&volume.name, repository))
+}
+
+fn writes_to(policy: &VolumePolicy, repository: &Repository) -> bool {
+    policy.backup.as_ref().is_some_and(|backup| backup.repository == *repository)
+}
+
+fn refuse_declaration(holder_is_off: bool) -> Result<(), Failure> {
+    if holder_is_off { Err(needs_admin("`--node-is-off` vouches for a machine")) } else { Ok(()) }
+}

@@ -1,0 +1,252 @@
+//! The changes of what stacks are allowed, and the warnings about them.
+
+use super::{Failure, allowance_users, validate};
+use shoal_model::Meta;
+use shoal_model::access::StackPattern;
+use shoal_model::access::allowance::{Allowance, Allowed, WayToRoot, bind_path};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::request::ChangeAllowance;
+use shoal_model::id::AllowanceId;
+use shoal_model::stack_images::check_pattern;
+use shoal_model::volume::place::{Place, is_same_place};
+use shoal_store::State;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Each check of a deployer's spec walks through the allowances, and through the entries of those that match.
+const ALLOWANCES_MAX: usize = 1_000;
+const ENTRIES_MAX: usize = 100;
+const TEXT_BYTES_MAX: usize = 1_024;
+
+/// The writes that make the change, and the warnings for the admin. `id` is that of a new allowance.
+pub fn change(
+    state: &State,
+    request: &ChangeAllowance,
+    id: AllowanceId,
+    is_repeated: bool,
+) -> Result<(Vec<StoreAction>, Vec<String>), Failure> {
+    let ChangeAllowance { stacks, allow, disallow } = request;
+    stacks.as_str().parse::<StackPattern>().map_err(Failure::invalid)?;
+    let stored = state.allowance_for(stacks);
+    let mut allowed = stored.map(|stored| stored.allowed.clone()).unwrap_or_default();
+    let mut warnings = Vec::new();
+    for entry in disallow {
+        let entry = checked(entry)?;
+        if !take(&mut allowed, &entry) && !is_repeated {
+            return Err(Failure::precondition(format!(
+                "`{entry}` is not among what `{stacks}` is allowed: see `shoal stack allowances`"
+            )));
+        }
+        warnings.extend(allowance_users::warnings(state, stacks, &entry));
+    }
+    for entry in allow {
+        let entry = checked(entry)?;
+        take(&mut allowed, &entry);
+        let others = state.allowances().filter(|other| other.stacks != *stacks);
+        refuse_nested_bind(&entry, others.flat_map(|other| &other.allowed).chain(&allowed))?;
+        warnings.extend(warning(state, stacks, &entry));
+        allowed.insert(entry);
+        if allowed.len() > ENTRIES_MAX {
+            return Err(Failure::precondition(format!(
+                "`{stacks}` can be allowed at most {ENTRIES_MAX} things: remove some with `shoal \
+                 stack disallow`"
+            )));
+        }
+    }
+    let object = |id, meta, allowed| {
+        Object::Allowance(Box::new(Allowance { id, meta, stacks: stacks.clone(), allowed }))
+    };
+    let action = match stored {
+        Some(stored) if stored.allowed == allowed => None,
+        Some(stored) if allowed.is_empty() => {
+            let key = ObjectKey::Allowance(stored.id);
+            Some(StoreAction::Remove { key, version: Some(stored.meta.version) })
+        }
+        Some(stored) => Some(StoreAction::Update(object(stored.id, stored.meta, allowed))),
+        None if allowed.is_empty() => None,
+        None if state.allowances().count() >= ALLOWANCES_MAX => {
+            return Err(Failure::precondition(format!(
+                "at most {ALLOWANCES_MAX} stacks or prefixes can have an allowance: use a prefix \
+                 for several"
+            )));
+        }
+        None => Some(StoreAction::Create(object(id, Meta::default(), allowed))),
+    };
+    Ok((Vec::from_iter(action), warnings))
+}
+
+/// Removes the entry about the same thing, and says whether there was one.
+fn take(allowed: &mut BTreeSet<Allowed>, entry: &Allowed) -> bool {
+    let count = allowed.len();
+    allowed.retain(|other| other.subject() != entry.subject());
+    allowed.len() < count
+}
+
+/// The entry as it is stored.
+fn checked(entry: &Allowed) -> Result<Allowed, Failure> {
+    let (flag, text) = entry.subject();
+    let refuse = |why: &dyn ToString| Failure::invalid(format!("`--{flag}`: {}", why.to_string()));
+    let check_text = |text: &str| {
+        if (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control) {
+            return Ok(());
+        }
+        Err(refuse(&format!("give 1 to {TEXT_BYTES_MAX} bytes, without control characters")))
+    };
+    check_text(text)?;
+    match entry {
+        Allowed::Bind { path, read_only } => {
+            let unclear =
+                || refuse(&format!("`{path}`: use an absolute path without `..` or a placeholder"));
+            let path = bind_path(path).ok_or_else(unclear)?;
+            return Ok(Allowed::Bind { path, read_only: *read_only });
+        }
+        Allowed::Network(name) if matches!(name.as_str(), "host" | "bridge") => {
+            return Err(refuse(&format!("only admins can use the network `{name}` of a node")));
+        }
+        Allowed::Network(name) => {
+            validate::network_name(name).map_err(|invalid| refuse(&invalid.problem))?;
+        }
+        Allowed::Volume(name) => validate::volume_name("--volume", name)?,
+        Allowed::ForwardAuth(name) => {
+            validate::service_name(name).map_err(|invalid| refuse(&invalid.problem))?;
+        }
+        Allowed::Secret(_) | Allowed::Config(_) => {}
+        Allowed::Image(pattern) => check_pattern(pattern).map_err(|why| refuse(&why))?,
+        Allowed::Backup { location, secret } => {
+            Place::parse(location).map_err(|why| refuse(&why))?;
+            secret.as_deref().map_or(Ok(()), check_text)?;
+        }
+    }
+    Ok(entry.clone())
+}
+
+/// Whoever writes to a folder can replace anything below it by a link, which a bind of that path would follow.
+fn refuse_nested_bind<'a>(
+    entry: &Allowed,
+    mut others: impl Iterator<Item = &'a Allowed>,
+) -> Result<(), Failure> {
+    let lies_in = |inner: &Allowed, outer: &Allowed| match (inner, outer) {
+        (Allowed::Bind { path: inner, .. }, Allowed::Bind { path: outer, read_only: false }) => {
+            inner != outer && Path::new(inner).starts_with(outer)
+        }
+        _ => false,
+    };
+    let Some(other) = others.find(|other| lies_in(entry, other) || lies_in(other, entry)) else {
+        return Ok(());
+    };
+    Err(Failure::precondition(format!(
+        "`{entry}` can't be allowed beside `{other}`: a deployer could replace the inner path by a \
+         link to `/`; allow paths that lie side by side, or make the outer one read-only"
+    )))
+}
+
+fn warning(state: &State, stacks: &StackPattern, entry: &Allowed) -> Option<String> {
+    match entry {
+        Allowed::Bind { path, read_only } => {
+            let way = WayToRoot::of_bind(Path::new(path), *read_only)?;
+            Some(format!("`{entry}` makes the deployers of `{stacks}` as good as admins: {way}"))
+        }
+        Allowed::Secret(name) => {
+            Some(format!("the deployers of `{stacks}` can now read secret `{name}`"))
+        }
+        Allowed::Volume(name) => Some(format!(
+            "the deployers of `{stacks}` can now read and write each volume `{name}`, on every node"
+        )),
+        Allowed::Network(name) => state.network_by_name(name)?.spec.local.as_ref().map(|_| {
+            format!("network `{name}` belongs to the nodes, and may lead past their firewalls")
+        }),
+        Allowed::Backup { location, .. } => {
+            let is_it = |other: &Allowed| matches!(other, Allowed::Backup { location: other, .. } if is_same_place(other, location));
+            let mut others = state.allowances().filter(|other| other.stacks != *stacks);
+            let sharer = &others.find(|other| other.allowed.iter().any(is_it))?.stacks;
+            Some(format!(
+                "`{sharer}` has its backups in `{location}` too, and whoever has the password can \
+                 read all of them: give each stack its own location"
+            ))
+        }
+        Allowed::Config(_) | Allowed::ForwardAuth(_) | Allowed::Image(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::command::{Command, Outcome};
+    use shoal_model::{Timestamp, level};
+
+    fn bind(path: &str, read_only: bool) -> Allowed {
+        Allowed::Bind { path: path.to_owned(), read_only }
+    }
+
+    fn apply(state: &mut State, actions: Vec<StoreAction>) {
+        let command = Command { time: Timestamp(1), author: None, actions };
+        let (outcome, _) = state.apply(state.version().0 + 1, &command);
+        assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
+    }
+
+    fn new_state() -> State {
+        let mut state = State::new();
+        apply(&mut state, vec![StoreAction::RaiseFeatureLevel(level::V0_2)]);
+        state
+    }
+
+    /// The warnings, or the refusal.
+    fn run(state: &mut State, stacks: &str, allow: &[Allowed], disallow: &[Allowed]) -> String {
+        let stacks = stacks.parse().unwrap();
+        let request =
+            ChangeAllowance { stacks, allow: allow.to_vec(), disallow: disallow.to_vec() };
+        let id = AllowanceId::from_bits(state.version().0.into());
+        match change(state, &request, id, false) {
+            Ok((actions, warnings)) => {
+                apply(state, actions);
+                warnings.concat()
+            }
+            Err(failure) => failure.error.message,
+        }
+    }
+
+    #[test]
+    fn a_stack_has_what_its_name_and_its_prefixes_are_allowed() {
+        let mut state = new_state();
+        run(&mut state, "shop*", &[bind("/srv//a/", false)], &[]);
+        run(&mut state, "shop", &[bind("/srv/b", false), bind("/srv/b", true)], &[]);
+        assert!(state.allowed_to("shop").eq(&[bind("/srv/a", false), bind("/srv/b", true)]));
+        assert!(state.allowed_to("shop-pr-1").eq(&[bind("/srv/a", false)]));
+        assert_eq!(state.allowed_to("bank").count(), 0);
+
+        assert!(run(&mut state, "shop", &[], &[bind("/srv/a", false)]).contains("is not among"));
+        run(&mut state, "shop", &[], &[bind("/srv/b/", false)]);
+        assert_eq!(state.allowances().count(), 1);
+    }
+
+    #[test]
+    fn no_allowed_bind_lies_in_a_writable_one() {
+        let mut state = new_state();
+        run(&mut state, "shop", &[bind("/srv/shop", false)], &[]);
+        for nested in [bind("/srv/shop/static", true), bind("/srv", false)] {
+            assert!(run(&mut state, "blog", &[nested], &[]).contains("a link to `/`"));
+        }
+        let apart = [bind("/srv", true), bind("/srv/shop2", false)];
+        assert_eq!(run(&mut state, "blog", &apart, &[]), "");
+    }
+
+    #[test]
+    fn an_admin_is_warned_of_what_equals_root() {
+        let warning = run(&mut new_state(), "shop", &[bind("/run/docker.sock", true)], &[]);
+        assert!(warning.contains("as good as admins"), "{warning}");
+    }
+
+    #[test]
+    fn what_could_never_match_is_refused() {
+        for entry in [
+            bind("/srv/../etc", true),
+            Allowed::Network("host".to_owned()),
+            Allowed::Image("web:1".to_owned()),
+            Allowed::Backup { location: "rclone:a:b".to_owned(), secret: None },
+        ] {
+            let mut state = new_state();
+            assert!(run(&mut state, "shop", &[entry], &[]).starts_with("`--"));
+            assert_eq!(state.allowances().count(), 0);
+        }
+    }
+}

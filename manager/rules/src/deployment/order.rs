@@ -1,0 +1,237 @@
+//! The order of a deployment: which service may be released, and which must restart because of another.
+
+use super::standing;
+use super::steps::is_one_off;
+use crate::crashes::Crashes;
+use crate::{Moment, progress};
+use shoal_model::control::{MemberView, Phase, ServiceProgress};
+use shoal_model::spec::FailureAction;
+use shoal_model::stack::{
+    CanaryStage, Condition, Dependency, Fate, Member, Role, Stack, StackService, Stage,
+};
+use shoal_model::{Service, ServiceId, Timestamp};
+use shoal_store::State;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long a deployment waits for a job that keeps failing, or for a canary that does not become ready, unless the
+/// service has a deadline of its own. Neither has an update that could miss one.
+const DEADLINE: Duration = Duration::from_secs(600);
+
+/// What is known about the members of a deployment at one moment.
+pub struct Order<'a> {
+    /// The declared services, in the order of the deployment's members.
+    pub services: Vec<&'a StackService>,
+    /// For each member that is released and exists, its progress and whether its tasks have started.
+    observed: Vec<Option<(ServiceProgress, bool)>>,
+    positions: BTreeMap<&'a str, usize>,
+}
+
+impl<'a> Order<'a> {
+    /// Observes the services of the stack's current deployment.
+    pub fn new(state: &'a State, stack: &Stack, now: Moment) -> Self {
+        let parts = state.parts_of(stack.current.deployment_id);
+        let services: Vec<_> = parts.filter_map(|part| part.item.service()).collect();
+        let observed = stack.deployment.members.iter().map(|member| {
+            let is_released = matches!(member.stage, Stage::Released | Stage::Failed(_));
+            let service = live(state, member.id.filter(|_| is_released)?)?;
+            let mut progress = progress::of(state, service, now);
+            if progress.phase == Phase::Converging
+                && let Some(why) = overdue(state, stack, service, now)
+            {
+                progress.phase = Phase::Failed(why);
+            }
+            let has_started = has_started(service, &progress);
+            Some((progress, has_started))
+        });
+        let names = services.iter().map(|service| service.spec.name.as_str());
+        Self { positions: names.zip(0..).collect(), observed: observed.collect(), services }
+    }
+
+    /// The progress of the member at `index`, if it is observed.
+    pub fn progress(&self, index: usize) -> Option<&ServiceProgress> {
+        self.observed.get(index)?.as_ref().map(|(progress, _)| progress)
+    }
+
+    fn dependencies(&self, index: usize) -> impl Iterator<Item = &'a Dependency> + use<'a> {
+        self.services.get(index).copied().into_iter().flat_map(|service| &service.dependencies)
+    }
+
+    /// The dependencies of a member that are not ready, each with whether it never will be.
+    pub fn obstacles(&self, stack: &Stack, index: usize) -> Vec<(&'a Dependency, bool)> {
+        let obstacles = self.dependencies(index).filter_map(|dependency| {
+            let other = *self.positions.get(dependency.service.as_str())?;
+            let member = stack.deployment.members.get(other)?;
+            match member.stage {
+                // A canary uses the old version of what waits for its promotion.
+                _ if is_deferred(stack, member) => None,
+                Stage::Converged => None,
+                Stage::Released if self.is_ready(stack, other, dependency.condition) => None,
+                Stage::Waiting | Stage::Released => Some((dependency, false)),
+                Stage::Failed(_) | Stage::Skipped(_) => Some((dependency, true)),
+            }
+        });
+        obstacles.collect()
+    }
+
+    fn is_ready(&self, stack: &Stack, index: usize, condition: Condition) -> bool {
+        let observed = self.observed.get(index).and_then(Option::as_ref);
+        let serves = observed.is_some_and(|(progress, _)| {
+            matches!(progress.phase, Phase::Settling | Phase::Converged)
+        });
+        let has_started = observed.is_some_and(|(_, has_started)| *has_started);
+        serves
+            || (condition == Condition::Started && (stack.deployment.options.eager || has_started))
+    }
+
+    fn awaited(&self, stack: &Stack, index: usize) -> Vec<String> {
+        let members = &stack.deployment.members;
+        if members.get(index).is_some_and(|member| is_deferred(stack, member)) {
+            let canaries = members.iter().filter(|member| member.role == Role::Canary);
+            return canaries.map(|member| member.name.clone()).collect();
+        }
+        let open = self.obstacles(stack, index).into_iter().filter(|(_, never)| !never);
+        open.map(|(dependency, _)| dependency.service.clone()).collect()
+    }
+
+    /// Describes a member's status in one line for the user.
+    pub fn status(&self, stack: &Stack, index: usize, stage: &Stage) -> String {
+        let member = stack.deployment.members.get(index);
+        let returns = member.is_some_and(|member| member.fate == Some(Fate::Returns));
+        let progress = || self.progress(index).map(ToString::to_string).unwrap_or_default();
+        match stage {
+            Stage::Waiting if member.is_some_and(|member| is_deferred(stack, member)) => {
+                "waiting for the promotion of the canary".to_owned()
+            }
+            Stage::Waiting => {
+                let names = self.awaited(stack, index);
+                if names.is_empty() {
+                    return "waiting".to_owned();
+                }
+                format!("waiting for {}", names.join(", "))
+            }
+            Stage::Released if returns => format!("rolling back: {}", progress()),
+            Stage::Released => progress(),
+            Stage::Converged => "converged".to_owned(),
+            Stage::Failed(why) | Stage::Skipped(why) => why.clone(),
+        }
+    }
+
+    /// What the user is shown of each member of the deployment.
+    pub fn views(&self, state: &State, stack: &Stack, now: Timestamp) -> Vec<MemberView> {
+        let members = stack.deployment.members.iter().enumerate();
+        let views = members.map(|(index, member)| MemberView {
+            member: member.clone(),
+            status: self.status(stack, index, &member.stage),
+            waits_for: self.awaited(stack, index),
+            progress: self.progress(index).cloned(),
+            standing: standing::of(state, stack, member, now),
+            depends_on: self.dependencies(index).map(|it| it.service.clone()).collect(),
+        });
+        views.collect()
+    }
+}
+
+/// Whether the member waits for the promotion of the deployment's canary.
+pub fn is_deferred(stack: &Stack, member: &Member) -> bool {
+    member.role == Role::Deferred && stack.undecided_canary().is_some()
+}
+
+/// Why the deployment gives up on a job or a canary that has not converged. A job that is only slow is waited for.
+fn overdue(state: &State, stack: &Stack, service: &Service, now: Moment) -> Option<String> {
+    let deadline = service.spec.update_deadline_ms.map_or(DEADLINE, Duration::from_millis);
+    let is_late = |began: Timestamp| !deadline.is_zero() && now.age(began) >= deadline;
+    if is_one_off(&service.spec) {
+        if !is_late(service.rerun_at.unwrap_or(service.meta.created_at)) {
+            return None;
+        }
+        let crashes = Crashes::of(state, service, now.wall);
+        let is_looping = state.tasks_by_service(service.id).any(|task| crashes.is_looping(task));
+        return is_looping.then(|| format!("the job still keeps failing after {deadline:?}"));
+    }
+    let is_starting = stack.undecided_canary().is_some()
+        && stack.deployment.canary_stage == CanaryStage::Starting;
+    let began = [service.update_status.as_ref()?.started_at, stack.deployment.started_at];
+    (is_starting && service.canary().is_some() && began.into_iter().all(is_late))
+        .then(|| format!("the canary has not become ready within {deadline:?}"))
+}
+
+/// A job that has only started has not done its work, so it is waited for until it completes.
+fn has_started(service: &Service, progress: &ServiceProgress) -> bool {
+    let is_updating = service.update_status.as_ref().is_some_and(|status| status.state.is_moving());
+    service.spec.job.is_none() && !is_updating && progress.started >= progress.desired.max(1)
+}
+
+/// The service, unless it is gone or being removed.
+pub fn live(state: &State, id: ServiceId) -> Option<&Service> {
+    state.service(id).map(|service| &**service).filter(|service| !service.pending_delete)
+}
+
+/// Whether the service `name` has to restart because a dependency got new tasks.
+pub fn is_restart_due(stack: &Stack, state: &State, name: &str) -> bool {
+    state.service_by_name(name).is_some_and(|service| {
+        stack.due_restarts.get(&service.id) >= Some(&service.spec.task.force_update)
+    })
+}
+
+/// Records that the service `name` was released, which has turned the state `before` into `after`.
+pub fn note_restarts(
+    stack: &mut Stack,
+    services: &[&StackService],
+    name: &str,
+    before: &State,
+    after: &State,
+) {
+    let Some(new) = after.service_by_name(name) else { return };
+    stack.due_restarts.remove(&new.id);
+    if before.service_by_name(name).is_some_and(|old| old.spec.task == new.spec.task) {
+        return;
+    }
+    let follows = |dependency: &Dependency| dependency.restart && dependency.service == name;
+    let followers = services.iter().filter(|service| service.dependencies.iter().any(follows));
+    let followers = followers.filter_map(|follower| after.service_by_name(&follower.spec.name));
+    stack
+        .due_restarts
+        .extend(followers.map(|service| (service.id, service.spec.task.force_update)));
+}
+
+/// Warns of each service with data that is restarted while services which may roll back don't wait for it. A program that
+/// needs its database to start would crash meanwhile, and take a good deployment back.
+///
+/// The deployment turns the state `before` into `after`. Each of the `services` comes after those that it depends on.
+pub fn race_warnings(services: &[&StackService], before: &State, after: &State) -> Vec<String> {
+    let with_new_tasks = services.iter().filter_map(|service| {
+        let old = before.service_by_name(&service.spec.name)?;
+        after.service_by_name(&service.spec.name).filter(|new| new.spec.task != old.spec.task)
+    });
+    let (with_data, others): (Vec<_>, Vec<_>) = with_new_tasks
+        .filter(|service| service.spec.job.is_none())
+        .partition(|service| service.spec.task.writes_data());
+    let warnings = with_data.iter().filter_map(|database| {
+        let name = database.spec.name.as_str();
+        let waiting = dependents(services, name);
+        let racing = others.iter().find(|other| {
+            other.update_config().failure_action == FailureAction::Rollback
+                && !waiting.contains(other.spec.name.as_str())
+        })?;
+        Some(format!(
+            "`{name}` has data, and restarts while `{}` is updated. If that can't start without it, the deployment is \
+             rolled back: `depends_on` with `condition: service_healthy` makes it wait",
+            racing.spec.name
+        ))
+    });
+    warnings.collect()
+}
+
+/// The names of the services that wait for the service `name`, directly or not.
+fn dependents<'a>(services: &[&'a StackService], name: &str) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::<&str>::new();
+    for &service in services {
+        let leads_there =
+            |on: &Dependency| on.service == name || found.contains(on.service.as_str());
+        if service.dependencies.iter().any(leads_there) {
+            found.insert(service.spec.name.as_str());
+        }
+    }
+    found
+}

@@ -1,0 +1,107 @@
+//! Prepares the items of an earlier version for a rollback that a user asks for.
+//!
+//! Configs belong to their version, and get their old data back. Secrets keep today's unless the user asks otherwise,
+//! because an old password has been replaced for a reason.
+
+use crate::{Failure, rollback};
+use shoal_model::ServiceSpec;
+use shoal_model::secret::SecretKind;
+use shoal_model::stack::{Content, DeploymentState, Item, SecretData, Stack, StackSecret};
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+const WAY_OUT: &str = "`--restore-secrets` brings back that of the earlier version";
+
+/// Gives the items the secrets and configs that they are deployed with. Returns a warning for each secret that stays
+/// different from that version's.
+pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut replaced = BTreeSet::new();
+    for item in items.iter_mut() {
+        if let Content::Secret(secret) = &mut item.content {
+            if restores_secrets || secret.spec.kind == SecretKind::Config {
+                restore_data(state, secret);
+            } else {
+                warnings.extend(keep_data(state, secret));
+            }
+        }
+        if let Content::Service(service) = &mut item.content
+            && !restores_secrets
+        {
+            warnings.extend(keep_replacements(state, &mut service.spec, &mut replaced));
+        }
+    }
+    // A secret that was replaced by one of another name has often been removed since.
+    items.retain(|item| {
+        let Content::Secret(secret) = &item.content else { return true };
+        let spec = &secret.spec;
+        let is_replaced = spec.kind == SecretKind::Secret && replaced.contains(&spec.name);
+        !is_replaced || state.secret_by_name(spec.kind, &spec.name).is_some()
+    });
+    warnings
+}
+
+/// Refuses a rollback to version `number` whose prepared `items` are what runs already. It would succeed, and mend nothing.
+pub fn check_effect(
+    state: &State,
+    stack: &Stack,
+    number: u64,
+    items: &[Item],
+) -> Result<(), Failure> {
+    let acts = |content: &&Content| {
+        matches!(content, Content::Service(_) | Content::Secret(_) | Content::Network(_))
+    };
+    let present = state.parts_of(stack.current.deployment_id).map(|part| &part.item.content);
+    let is_same = items.iter().map(|item| &item.content).filter(acts).eq(present.filter(acts));
+    if !is_same || stack.current.state != DeploymentState::Completed {
+        return Ok(());
+    }
+    Err(Failure::precondition(format!(
+        "version {number} of stack `{}` differs only in its secrets, which a rollback keeps: use `--restore-secrets` to \
+         bring back the old ones, or choose a version with `--to`",
+        stack.name
+    )))
+}
+
+/// Gives a secret or config its old data back, if the cluster still has that revision.
+fn restore_data(state: &State, secret: &mut StackSecret) {
+    let SecretData::Written { id, revision } = secret.data else { return };
+    let kept = state.secret(id).map(|stored| stored.revision(revision));
+    let kept = kept.filter(|kept| kept.number == revision);
+    secret.data = kept.map_or(SecretData::Unknown, |kept| SecretData::New(kept.data.clone()));
+}
+
+/// Has the version name the data that the secret has today.
+fn keep_data(state: &State, secret: &mut StackSecret) -> Option<String> {
+    let name = &secret.spec.name;
+    let stored = state
+        .secret_by_name(secret.spec.kind, name)
+        .filter(|_| secret.data != SecretData::External)?;
+    let today = SecretData::Written { id: stored.id, revision: stored.newest.number };
+    let then = std::mem::replace(&mut secret.data, today);
+    (then != secret.data).then(|| format!("secret `{name}` keeps its present data: {WAY_OUT}"))
+}
+
+/// Keeps each secret that the service has today in the place of one of another name, and adds that name to `replaced`.
+fn keep_replacements(
+    state: &State,
+    spec: &mut ServiceSpec,
+    replaced: &mut BTreeSet<String>,
+) -> Vec<String> {
+    let Some(stored) = state.service_by_name(&spec.name) else { return Vec::new() };
+    let mut warnings = Vec::new();
+    for used in &mut spec.task.container.secrets {
+        let Some(today) =
+            rollback::counterpart(&stored.spec, used).filter(|today| today.name != used.name)
+        else {
+            continue;
+        };
+        warnings.push(format!(
+            "service `{}` keeps secret `{}` in the place of `{}`: {WAY_OUT}",
+            spec.name, today.name, used.name
+        ));
+        replaced.insert(used.name.clone());
+        rollback::adopt(used, today);
+    }
+    warnings
+}

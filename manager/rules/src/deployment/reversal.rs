@@ -1,0 +1,335 @@
+//! When a deployment goes back, and which of its services go with it. See docs/reference/stacks.md.
+//!
+//! Each member notes what the deployment has done to it, so the way back needs nothing but the store. A reversal never
+//! removes a service, runs a job or touches a service with data.
+
+use super::order::{Order, is_deferred, live};
+use super::steps::{Decision, is_one_off};
+use crate::access::Later;
+use crate::crashes::Crashes;
+use crate::{Failure, progress, rollback, service};
+use shoal_model::control::Phase;
+use shoal_model::history::{self, Rollout, SpecVersion};
+use shoal_model::schedule::RunState;
+use shoal_model::spec::FailureAction;
+use shoal_model::stack::{
+    Deployment, DeploymentState, Fate, Member, MemberChange, Reversal, Role, Stack, Stage,
+    StayReason,
+};
+use shoal_model::{Service, Timestamp};
+use shoal_store::State;
+
+/// Records what the release of a member has done, which has turned the state `before` into `after`.
+pub fn note_change(member: &mut Member, before: &State, after: &State) {
+    let Some(new) = after.service_by_name(&member.name) else { return };
+    let version = current_number(new);
+    let Some(old) = before.service_by_name(&member.name) else {
+        member.change = Some(MemberChange { version, returns_to: None });
+        return;
+    };
+    let is_changed = version != current_number(old) || new.spec_version != old.spec_version;
+    // An update that the deployment has only resumed can still fail.
+    let is_updating = new.update_status.as_ref().is_some_and(|status| !status.state.is_rollback())
+        && is_unfinished(new);
+    if !is_changed && !is_updating {
+        return;
+    }
+    let last_good = old.history.last_completed().filter(|_| is_unfinished(old));
+    let own = last_good.map_or(current_number(old), |good| good.number);
+    let inherited = member.change.filter(|change| change.version == current_number(old));
+    let returns_to = inherited.map_or(Some(own), |change| change.returns_to);
+    member.change = Some(MemberChange { version, returns_to });
+}
+
+/// A deployment that takes over from an unfinished one also answers for what that one has changed. Otherwise a service
+/// that was still updating would go back two versions, and the others only one.
+pub fn inherit(state: &State, before: &Stack, deployment: &mut Deployment) {
+    let unfinished = &before.deployment;
+    // A deployment that only waits for a new service has been complete for all others, perhaps for weeks.
+    let is_midway =
+        |member: &Member| member.earlier_specs.is_some() && member.stage != Stage::Converged;
+    if !before.current.state.is_running()
+        || unfinished.reversal.is_some()
+        || !unfinished.members.iter().any(is_midway)
+    {
+        return;
+    }
+    deployment.completed_job.clone_from(&unfinished.completed_job);
+    for member in &mut deployment.members {
+        let Some(service) = service_of(state, member) else { continue };
+        let earlier = unfinished.members.iter().find(|earlier| earlier.id == member.id);
+        let change = earlier.and_then(|earlier| earlier.change);
+        member.change = change.filter(|change| change.version == current_number(service));
+    }
+}
+
+/// Records the first one-off job that the deployment has run to completion.
+pub fn note_completed_job(state: &State, deployment: &mut Deployment, order: &Order<'_>) {
+    if deployment.completed_job.is_some() {
+        return;
+    }
+    let has_completed = |(index, member): &(usize, &Member)| {
+        let is_done = member.stage == Stage::Converged
+            || order
+                .progress(*index)
+                .is_some_and(|job| job.desired > 0 && job.ready >= job.desired);
+        is_done && has_run_job(state, member)
+    };
+    let job = deployment.members.iter().enumerate().find(has_completed);
+    deployment.completed_job = job.map(|(_, member)| member.name.clone());
+}
+
+/// The member that has rolled itself back from the deployment's version, unless the others have followed already.
+/// That can happen after the deployment has ended.
+pub fn leading_member<'a>(state: &State, stack: &'a Stack) -> Option<&'a Member> {
+    let leads = |member: &&Member| {
+        let found = service_of(state, member).zip(member.change);
+        found.is_some_and(|(service, change)| {
+            has_rolled_itself_back(service) && has_left(service, change)
+        })
+    };
+    stack.deployment.reversal.is_none().then(|| stack.deployment.members.iter().find(leads))?
+}
+
+/// The name of the member whose failure takes the deployment back now. An update that only pauses takes nothing back,
+/// because its spec asks to wait for the user.
+pub fn cause(state: &State, stack: &Stack, order: &Order<'_>) -> Option<String> {
+    let members = &stack.deployment.members;
+    if stack.deployment.reversal.is_some() {
+        return None;
+    }
+    let is_fatal = |(index, member): &(usize, &Member)| match member.stage {
+        Stage::Failed(_) | Stage::Skipped(_) if stack.undecided_canary().is_some() => {
+            !is_deferred(stack, member)
+        }
+        Stage::Failed(_) => {
+            is_failed_job(state, order, *index, member) && has_old_version(state, members)
+        }
+        Stage::Waiting | Stage::Released | Stage::Converged | Stage::Skipped(_) => false,
+    };
+    let failed = || members.iter().enumerate().find(is_fatal).map(|(_, member)| member);
+    leading_member(state, stack).or_else(failed).map(|member| member.name.clone())
+}
+
+/// Whether the member is a job that has failed, and that the files don't allow to.
+fn is_failed_job(state: &State, order: &Order<'_>, index: usize, member: &Member) -> bool {
+    let has_failed = order.progress(index).is_some_and(|job| matches!(job.phase, Phase::Failed(_)));
+    let dependencies = order.services.iter().flat_map(|service| &service.dependencies);
+    let on_it = dependencies.filter(|dependency| dependency.service == member.name);
+    let is_required = on_it.map(|dependency| dependency.required).max().unwrap_or(true);
+    has_failed && is_required && has_run_job(state, member)
+}
+
+/// Whether any service has a version to return to, or to keep. In a first deployment none has.
+fn has_old_version(state: &State, members: &[Member]) -> bool {
+    members.iter().any(|member| {
+        let has_one = member.stage == Stage::Waiting
+            || member.change.is_some_and(|change| change.returns_to.is_some());
+        has_one && service_of(state, member).is_some_and(|service| !is_one_off(&service.spec))
+    })
+}
+
+/// Whether the member may still fail in a way that takes the deployment back.
+pub fn may_lead_back(state: &State, member: &Member) -> bool {
+    let is_open = member.stage == Stage::Released && member.change.is_some();
+    service_of(state, member).filter(|_| is_open).is_some_and(|service| {
+        let rolls_back =
+            is_unfinished(service) && service.rollout().failure_action == FailureAction::Rollback;
+        rolls_back || service.canary().is_some() || is_one_off(&service.spec)
+    })
+}
+
+/// Turns the deployment round, also one that has ended. `cause` is as in [`Reversal`].
+pub fn begin(stack: &mut Stack, cause: Option<String>, now: Timestamp) {
+    stack.deployment.reversal = Some(Reversal { cause, started_at: now });
+    stack.current.is_rolled_back = true;
+    stack.current.state = DeploymentState::Releasing;
+}
+
+/// Releases nothing more, for the reason `why`. A canary is aborted if its promotion would now deploy only a part.
+pub fn stop(stack: &mut Stack, why: &str, now: Timestamp) {
+    let mut is_partial = false;
+    for member in
+        stack.deployment.members.iter_mut().filter(|member| member.stage == Stage::Waiting)
+    {
+        member.stage = Stage::Skipped(why.to_owned());
+        is_partial = true;
+    }
+    if is_partial && stack.undecided_canary().is_some() {
+        begin(stack, None, now);
+    }
+}
+
+/// The members that are still waiting stay as they are.
+pub fn skip_waiting(stack: &mut Stack, order: &Order<'_>) {
+    let cause = stack.deployment.reversal.as_ref().and_then(|reversal| reversal.cause.clone());
+    for (member, service) in stack.deployment.members.iter_mut().zip(&order.services) {
+        if member.stage != Stage::Waiting {
+            continue;
+        }
+        let needs = |name: &&String| {
+            service.dependencies.iter().any(|dependency| dependency.service == **name)
+        };
+        member.stage = Stage::Skipped(match cause.as_ref().filter(needs) {
+            Some(name) => format!("not deployed: it depends on {name}"),
+            None => "not deployed: the deployment was rolled back".to_owned(),
+        });
+    }
+}
+
+/// The fate of a member that has none yet. `None`: the deployment has not changed it, or its update must end first.
+pub fn decide(
+    state: &State,
+    deployment: &Deployment,
+    member: &Member,
+    now: Timestamp,
+) -> Option<Fate> {
+    let change = member.change.filter(|_| member.fate.is_none())?;
+    let service = service_of(state, member)?;
+    if has_own_canary(member, service) || has_left(service, change) {
+        return Some(Fate::Returns);
+    }
+    let reasons = [
+        (is_one_off(&service.spec), StayReason::IsJob),
+        (change.version != current_number(service), StayReason::WasChanged),
+        (change.returns_to.is_none(), StayReason::IsNew),
+        (has_data(service, change), StayReason::HasData),
+    ];
+    if let Some((_, reason)) = reasons.into_iter().find(|(applies, _)| *applies) {
+        return Some(Fate::Stays(reason));
+    }
+    let Some(job) = &deployment.completed_job else { return Some(Fate::Returns) };
+    if is_failing(state, service, now) {
+        return Some(Fate::Returns);
+    }
+    (member.stage != Stage::Released).then(|| Fate::Stays(StayReason::AfterJob(job.clone())))
+}
+
+/// The writes that take back a member whose fate is [`Fate::Returns`].
+pub fn way_back(
+    state: &State,
+    deployment: &Deployment,
+    member: &Member,
+    later: &Later<'_>,
+    now: Timestamp,
+) -> Decision {
+    let Some((service, change)) = service_of(state, member).zip(member.change) else {
+        return Ok(Vec::new());
+    };
+    let last_good = service.history.last_completed().map(|version| version.number);
+    let number = if has_own_canary(member, service) { last_good } else { change.returns_to };
+    // Its own rollback may have led only to the version of a deployment that this one has taken over from.
+    let goes_further = || {
+        has_rolled_itself_back(service)
+            && number != last_good
+            && deployment.completed_job.is_none()
+            && !has_data(service, change)
+    };
+    let is_back =
+        number == Some(current_number(service)) || (has_left(service, change) && !goes_further());
+    let Some(number) = number.filter(|_| !is_back) else { return Ok(Vec::new()) };
+    let version = numbered(service, number)
+        .ok_or_else(|| Failure::precondition(format!("its version {number} is no longer kept")))?;
+    // Only the previous spec has the number of replicas from before the deployment.
+    let previous = service.previous_spec.as_deref();
+    let previous =
+        previous.filter(|previous| history::restored(&version.spec, previous) == **previous);
+    let old = previous.cloned().unwrap_or_else(|| history::restored(&version.spec, &service.spec));
+    let (rollout, message) =
+        match deployment.reversal.as_ref().and_then(|reversal| reversal.cause.as_ref()) {
+            Some(cause) if *cause == member.name => {
+                (Rollout::Failed, format!("update rolled back: {}", failure(member)))
+            }
+            Some(cause) => {
+                (Rollout::Failed, format!("update rolled back: `{cause}` of its stack has failed"))
+            }
+            None => (Rollout::Unfinished, "the deployment of its stack was aborted".to_owned()),
+        };
+    let target = rollback::target(state, service, old, number);
+    let actions = service::take_back(state, service, target, rollout, message, now)?;
+    service::written_specs(&actions).try_for_each(|spec| later.rollback(service, spec, number))?;
+    Ok(actions)
+}
+
+fn failure(member: &Member) -> &str {
+    match &member.stage {
+        Stage::Failed(why) | Stage::Skipped(why) => why,
+        Stage::Waiting | Stage::Released | Stage::Converged => "it has failed",
+    }
+}
+
+/// Whether a deployment that goes back waits for the member. A job or a new service may never converge.
+pub fn is_awaited(member: &Member) -> bool {
+    let is_left_alone =
+        matches!(member.fate, Some(Fate::Stays(StayReason::IsJob | StayReason::IsNew)));
+    member.stage == Stage::Released && member.change.is_some() && !is_left_alone
+}
+
+/// Whether the service has its spec from an automatic rollback. One that a user asks for has an author.
+pub fn has_rolled_itself_back(service: &Service) -> bool {
+    is_rollback(service) && service.history.author.is_none()
+}
+
+/// Whether a rollback has taken the service from the version of `change`, or a later one, to one before it.
+fn has_left(service: &Service, change: MemberChange) -> bool {
+    let returned_to = service.history.last_completed().map(|version| version.number);
+    is_rollback(service)
+        && current_number(service) > change.version
+        && returned_to.is_some_and(|number| number < change.version)
+}
+
+/// Whether the new version has shown that it does not work. A node that is lost says nothing about it.
+fn is_failing(state: &State, service: &Service, now: Timestamp) -> bool {
+    if service.spec.schedule.is_some() {
+        let mut ended = service
+            .runs
+            .log
+            .iter()
+            .filter(|run| matches!(run.state, RunState::Completed | RunState::Failed));
+        return ended.next_back().is_some_and(|run| {
+            run.state == RunState::Failed && run.ended_at > service.history.changed_at
+        });
+    }
+    let status = service.update_status.as_ref();
+    let crashes = Crashes::of(state, service, now);
+    status.is_some_and(|status| status.state.is_paused() && !status.held)
+        || matches!(progress::of(state, service, now.into()).phase, Phase::Failed(_))
+        || state.tasks_by_service(service.id).any(|task| crashes.is_looping(task))
+}
+
+fn has_data(service: &Service, change: MemberChange) -> bool {
+    let old = change.returns_to.and_then(|number| numbered(service, number));
+    service.spec.task.writes_data() || old.is_some_and(|old| old.spec.task.writes_data())
+}
+
+fn has_own_canary(member: &Member, service: &Service) -> bool {
+    member.role == Role::Canary && service.canary().is_some()
+}
+
+fn has_run_job(state: &State, member: &Member) -> bool {
+    member.change.is_some()
+        && service_of(state, member).is_some_and(|service| is_one_off(&service.spec))
+}
+
+fn is_rollback(service: &Service) -> bool {
+    service.update_status.as_ref().is_some_and(|status| status.state.is_rollback())
+}
+
+fn is_unfinished(service: &Service) -> bool {
+    service
+        .update_status
+        .as_ref()
+        .is_some_and(|status| status.state.is_moving() || status.state.is_paused())
+}
+
+fn numbered(service: &Service, number: u64) -> Option<&SpecVersion> {
+    service.history.earlier.iter().find(|version| version.number == number)
+}
+
+const fn current_number(service: &Service) -> u64 {
+    service.history.replaced + 1
+}
+
+fn service_of<'a>(state: &'a State, member: &Member) -> Option<&'a Service> {
+    live(state, member.id?)
+}

@@ -1,0 +1,106 @@
+//! Says which version each service runs after a deployment that has not simply completed.
+
+use super::steps::is_one_off;
+use crate::rollback;
+use crate::task::serves;
+use shoal_model::control::{Running, Standing};
+use shoal_model::service::UpdateState;
+use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
+use shoal_model::{Service, ServiceMode, Timestamp, level};
+use shoal_store::State;
+use std::time::Duration;
+
+/// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
+pub(super) fn of(
+    state: &State,
+    stack: &Stack,
+    member: &Member,
+    now: Timestamp,
+) -> Option<Standing> {
+    let is_wanted = stack.current.state == DeploymentState::Failed
+        || stack.current.is_rolled_back
+        || stack.undecided_canary().is_some();
+    // Below that level the store does not keep what a deployment has changed.
+    if !is_wanted || state.feature_level() < level::V0_2 {
+        return None;
+    }
+    let (runs, note) = match state.service_by_name(&member.name) {
+        Some(service) if is_down(state, member, service, now) => {
+            (Running::Nothing, "it is down: its new tasks fail, and no old one is left".to_owned())
+        }
+        Some(service) => of_service(stack, member, service),
+        None if member.id.is_some() => (Running::Nothing, "removed".to_owned()),
+        None => (Running::Nothing, "not created".to_owned()),
+    };
+    let service = state.service_by_name(&member.name).filter(|_| runs == Running::Previous);
+    let note = match service.and_then(|service| rollback::outdated_secret(state, service)) {
+        Some(name) => format!("{note}, with the previous data of secret `{name}`"),
+        None => note,
+    };
+    Some(Standing { runs, note })
+}
+
+/// Whether an update or a rollback has failed after it had stopped all old tasks. A new task that crashes seems to serve
+/// for a moment after each start, so it counts only once it has outlived the monitor window.
+fn is_down(state: &State, member: &Member, service: &Service, now: Timestamp) -> bool {
+    let status = service.update_status.as_ref();
+    let has_paused = status
+        .is_some_and(|status| status.state.is_paused() && !status.held && !status.awaits_start);
+    let window = Duration::from_nanos(service.window_ns());
+    let mut serving = state.tasks_by_service(service.id).filter(|task| serves(state, task));
+    has_paused
+        && matches!(member.stage, Stage::Failed(_))
+        && service.spec.mode != (ServiceMode::Replicated { replicas: 0 })
+        && !serving.any(|task| {
+            task.spec_version < service.spec_version || now.since(task.meta.updated_at) >= window
+        })
+}
+
+fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, String) {
+    let noted = |runs, note: &str| (runs, note.to_owned());
+    let changed_by_hand = (Running::Other, StayReason::WasChanged.to_string());
+    if let Some(canary) = service.canary() {
+        return (Running::Both, format!("the new one gets {}% of the requests", canary.percent));
+    }
+    let update = service.update_status.as_ref().map(|status| status.state);
+    let Some(change) = member.change else {
+        let is_untouched = member.earlier_specs == Some(service.history.replaced);
+        return match member.stage {
+            Stage::Waiting if member.role == Role::Deferred => {
+                noted(Running::Previous, "until the promotion")
+            }
+            Stage::Waiting | Stage::Skipped(_) if is_untouched => {
+                noted(Running::Previous, "not deployed")
+            }
+            Stage::Waiting | Stage::Skipped(_) => changed_by_hand,
+            Stage::Released | Stage::Converged | Stage::Failed(_) => noted(Running::Unchanged, ""),
+        };
+    };
+    if is_one_off(&service.spec) {
+        let is_completed = member.stage == Stage::Converged
+            || stack.deployment.completed_job.as_ref() == Some(&member.name);
+        let note = match member.stage {
+            Stage::Failed(_) => "failed",
+            _ if is_completed => "completed; no rollback undoes that",
+            _ => "started, and left to finish",
+        };
+        return noted(Running::Job, note);
+    }
+    let is_as_released = change.version == service.history.replaced + 1;
+    match (&member.fate, update) {
+        (_, Some(UpdateState::RollbackStarted)) => noted(Running::Both, "its rollback goes on"),
+        (_, Some(UpdateState::RollbackPaused)) => noted(Running::Both, "its rollback has paused"),
+        (Some(Fate::Returns), _) => noted(Running::Previous, "rolled back"),
+        _ if !is_as_released => changed_by_hand,
+        (Some(Fate::Stays(why)), Some(UpdateState::Paused)) => {
+            (Running::Both, format!("its update has paused; {why}"))
+        }
+        (Some(Fate::Stays(why)), _) => (Running::New, why.to_string()),
+        (None, Some(UpdateState::Paused)) => noted(Running::Both, "its update has paused"),
+        (None, Some(UpdateState::Updating)) => noted(Running::Both, "its update goes on"),
+        (None, _) if matches!(member.stage, Stage::Failed(_)) => {
+            noted(Running::New, "it has failed")
+        }
+        (None, _) => noted(Running::New, ""),
+    }
+}

@@ -1,0 +1,374 @@
+//! The writes that give one network, secret or service what a version declares. An object that already has it needs no
+//! write, so a step can be repeated.
+
+use crate::volumes::{protection, review, writers};
+use crate::{
+    Failure, IdSource, access, defaults, detours, network, preview, progress, rollback, secret,
+    service, validate,
+};
+use shoal_model::command::StoreAction;
+use shoal_model::control::Phase;
+use shoal_model::control::request::CreateSecret;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::secret::{OnChange, SecretRef};
+use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::spec::MountKind;
+use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
+use shoal_model::{
+    Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, StackId, Timestamp,
+};
+use shoal_store::State;
+
+/// The writes of one step, or why it is refused.
+pub type Decision = Result<Vec<StoreAction>, Failure>;
+
+/// Computes the actions that deploy one version of the stack `name`.
+pub struct Steps<'a> {
+    pub name: &'a str,
+    pub items: Vec<&'a Item>,
+    /// An old version has the ids of networks that may have been removed, and an id is never used twice.
+    pub is_rollback: bool,
+    /// The id of the stack, if it is a preview.
+    pub preview: Option<StackId>,
+    /// See [`shoal_model::stack::Deployment::is_confined`].
+    pub is_confined: bool,
+    pub now: Timestamp,
+    pub ids: &'a dyn IdSource,
+}
+
+/// Whether the labels ask for the stack.
+pub fn is_of(stack: &str, labels: &Labels) -> bool {
+    labels.get(STACK_LABEL).is_some_and(|name| name == stack)
+}
+
+/// Whether a deployment of `stack` may change or prune the object with these labels and this recorded stack.
+///
+/// Only an admin can make the two differ. For an admin's deployment the label counts, as it does for Docker's client.
+pub fn may_take(stack: &str, is_confined: bool, labels: &Labels, recorded: Option<&str>) -> bool {
+    is_of(stack, labels) && (!is_confined || recorded == Some(stack))
+}
+
+/// Whether the service is a job that runs whenever it is created or changed.
+pub(crate) const fn is_one_off(spec: &ServiceSpec) -> bool {
+    spec.job.is_some() && spec.schedule.is_none()
+}
+
+impl<'a> Steps<'a> {
+    /// The services among the items, in their order.
+    pub fn services(&self) -> Vec<&'a StackService> {
+        self.items.iter().filter_map(|item| item.service()).collect()
+    }
+
+    /// Decides what to do for a network of the stack. A network that exists stays as it is.
+    pub fn network(&self, state: &State, wanted: &StackNetwork) -> Decision {
+        let name = &wanted.spec.name;
+        let Some(found) = state.network_by_name(name) else {
+            if wanted.is_external {
+                return Err(absent("network", name));
+            }
+            let id = self.is_rollback.then(|| NetworkId::from_bits(self.ids.bits()));
+            return network::creation(state, id.unwrap_or(wanted.id), &wanted.spec);
+        };
+        // Projects of Compose share a network by giving it the same `name`. A generated name is never shared on purpose.
+        if !wanted.is_external && name.starts_with(&format!("{}_", self.name)) {
+            self.check_owner(name, &found.spec.labels, found.stack())?;
+        }
+        if !wanted.is_external && wanted.spec.internal && !found.spec.internal {
+            return Err(Failure::precondition(format!(
+                "network `{name}` exists and is not `internal`: give the network another name, or remove the stack"
+            )));
+        }
+        Ok(Vec::new())
+    }
+
+    /// New data does not roll the stack's own services: each gets it with its other changes, when it is released.
+    pub fn secret(&self, state: &State, wanted: &StackSecret) -> Decision {
+        let StackSecret { spec, data } = wanted;
+        let kind = spec.kind;
+        let name = &spec.name;
+        let (stored, data) = match (state.secret_by_name(kind, name), data) {
+            (None, SecretData::External) => return Err(absent(kind.as_str(), name)),
+            (Some(_), SecretData::External | SecretData::Written { .. }) => return Ok(Vec::new()),
+            (None, SecretData::New(data)) => {
+                let id = SecretId::from_bits(self.ids.bits());
+                let spec = Box::new(spec.clone());
+                return secret::creation(state, &CreateSecret { id, spec, data: data.clone() });
+            }
+            (None, SecretData::Unknown) if !self.is_rollback => {
+                return Err(Failure::precondition(format!(
+                    "{kind} `{name}` does not exist, so it has no data to keep: give it `content`, or use `shoal stack deploy`"
+                )));
+            }
+            (None, SecretData::Written { .. } | SecretData::Unknown) => {
+                return Err(Failure::precondition(format!(
+                    "{kind} `{name}` was removed, and its data can't be restored: deploy the files instead"
+                )));
+            }
+            (Some(stored), SecretData::New(data)) => (stored, Some(data)),
+            (Some(stored), SecretData::Unknown) => (stored, None),
+        };
+        self.check_owner(name, &stored.spec.labels, stored.stack())?;
+        if stored.spec.templated != spec.templated {
+            return Err(Failure::precondition(format!(
+                "`template_driver` of {kind} `{name}` can't change: choose another name"
+            )));
+        }
+        let data = data.filter(|data| **data != stored.newest.data);
+        let data = data.filter(|_| !self.keeps_for_backups(state, stored));
+        if data.is_none() && stored.spec == *spec {
+            return Ok(Vec::new());
+        }
+        if self.is_confined {
+            access::refuse_shared_secret(state, stored)?;
+        }
+        let is_spared = |user: &Service| is_of(self.name, &user.spec.labels);
+        secret::replacement(state, stored, spec, data, &is_spared, self.now)
+    }
+
+    /// Whether the secret keeps its data in this deployment. An old password would not open the repository any more.
+    pub fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
+        self.is_rollback && state.backup_secret_user(stored).is_some()
+    }
+
+    /// The warnings about the volumes and the routes of a service that gets its new spec next.
+    pub fn review(&self, state: &State, wanted: &StackService) -> Vec<String> {
+        let name = &wanted.spec.name;
+        let stored = state.service_by_name(name);
+        let spec = self.next_spec(state, wanted);
+        if self.spares(wanted) {
+            let differs = stored.is_none_or(|stored| stored.spec.task != spec.task);
+            return Vec::from_iter(differs.then(|| {
+                format!("job `{name}` stays as it is: a rollback never runs a job again, and undoes no migration")
+            }));
+        }
+        let mut warnings = review::warnings(state, &spec, self.is_rollback);
+        warnings.extend(detours::warnings(state, &spec));
+        warnings.extend(self.preview.into_iter().flat_map(|_| preview::warnings(&wanted.spec)));
+        warnings.extend(rollback::withheld_data_warnings(state, &spec));
+        let rolled_back = stored.filter(|_| self.is_rollback);
+        if rolled_back
+            .is_some_and(|stored| rollback::with_guards(state, stored, spec.clone()) != spec)
+        {
+            warnings.push(format!(
+                "a route of service `{name}` loses its present guard, which that version did not have"
+            ));
+        }
+        warnings
+    }
+
+    /// Whether the service is left as it is. A rollback never runs a one-off job, because an old image rarely knows the
+    /// schema that a newer migration has made.
+    pub fn spares(&self, wanted: &StackService) -> bool {
+        self.is_rollback && is_one_off(&wanted.spec)
+    }
+
+    /// The spec that the service would get if it were released now.
+    pub(crate) fn next_spec(&self, state: &State, wanted: &StackService) -> ServiceSpec {
+        let spec = self.linked(state, &wanted.spec);
+        match state.service_by_name(&spec.name) {
+            Some(stored) => self.successor(state, stored, spec, wanted.keeps_replicas, false),
+            None => spec,
+        }
+    }
+
+    /// Tries the new spec of a service on `percent` of its requests. `restart` is as in [`Self::service`].
+    pub(crate) fn canary(
+        &self,
+        state: &State,
+        wanted: &StackService,
+        restart: bool,
+        percent: u8,
+    ) -> Decision {
+        let name = &wanted.spec.name;
+        let stored =
+            state.service_by_name(name).ok_or_else(|| Failure::not_found("service", name))?;
+        self.check_owner(name, &stored.spec.labels, stored.stack())?;
+        let spec = self.linked(state, &wanted.spec);
+        let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
+        service::try_out(state, stored, spec, percent, self.now)
+    }
+
+    /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.
+    pub(crate) fn service(&self, state: &State, wanted: &StackService, restart: bool) -> Decision {
+        if self.spares(wanted) {
+            return Ok(Vec::new());
+        }
+        let name = &wanted.spec.name;
+        let named = |Failure { error, .. }| {
+            Failure::new(error.code, format!("service `{name}`: {}", error.message))
+        };
+        let mut spec = self.linked(state, &wanted.spec);
+        if self.is_rollback {
+            spec = protection::for_rollback(state, &spec);
+        }
+        // The store does not have the stack yet when its first version is checked.
+        if let Some(id) = self.preview {
+            preview::check_spec(state, self.name, id, &spec).map_err(named)?;
+        }
+        let Some(stored) = state.service_by_name(name) else {
+            let id = ServiceId::from_bits(self.ids.bits());
+            return service::creation(state, id, &spec, self.now).map_err(named);
+        };
+        self.check_owner(name, &stored.spec.labels, stored.stack())?;
+        if stored.canary().is_some() {
+            return Err(crate::canary::undecided(stored));
+        }
+        if stored.spec.mode_name() != spec.mode_name() {
+            return Err(Failure::precondition(format!(
+                "the mode of a service can't change: remove it first with `shoal svc rm {name}`"
+            )));
+        }
+        let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
+        // Even the same spec resumes a paused update, and clears the record of a failed one.
+        let update = stored.update_status.as_ref().map(|status| status.state);
+        let is_well = matches!(update, None | Some(UpdateState::Updating | UpdateState::Completed));
+        // Even the same spec gives a service of 0.1.0 today's defaults. That replaces no task.
+        let defaults =
+            if self.is_rollback { stored.defaults } else { defaults::of_deployment(state, &spec) };
+        if spec == stored.spec && is_well {
+            let write = || service::written(Service { defaults, ..Service::clone(stored) });
+            return Ok(Vec::from_iter((defaults != stored.defaults).then(write)));
+        }
+        let mut stored = Service { defaults, ..Service::clone(stored) };
+        // The end of an earlier rollback must not look like the failure of this version.
+        if let Some(status) = &mut stored.update_status
+            && status.state == UpdateState::RollbackStarted
+        {
+            *status = UpdateStatus::updating(status.started_at);
+        }
+        // A stack's versions may reach further back than those of its service.
+        if self.is_rollback {
+            stored.automation.note_rollback(&stored.spec, &spec);
+        }
+        service::update(state, &stored, spec, false, self.now).map_err(named)
+    }
+
+    fn successor(
+        &self,
+        state: &State,
+        stored: &Service,
+        mut spec: ServiceSpec,
+        keeps_replicas: bool,
+        restart: bool,
+    ) -> ServiceSpec {
+        let old = &stored.spec;
+        if keeps_replicas {
+            spec.mode = old.mode.clone();
+        }
+        spec.registry_auth = spec.registry_auth.or_else(|| old.registry_auth.clone());
+        let has_failed =
+            || matches!(progress::of(state, stored, self.now.into()).phase, Phase::Failed(_));
+        // A deployment never runs a job that has a schedule.
+        let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
+        spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());
+        let mut spec = service::pinned(state, &spec, Some(old));
+        // A rollback writes old data as a new revision. A service that still has that data needs no new tasks.
+        let is_stale = |used: &SecretRef| {
+            state.secret(used.id).is_some_and(|secret| {
+                let has_other_data = match secret.spec.on_change {
+                    OnChange::Restart => secret.revision(used.revision).data != secret.newest.data,
+                    // A file is rewritten in place, but no running process can be given a new variable.
+                    OnChange::Signal(_) | OnChange::Nothing => {
+                        used.is_variable && used.revision < secret.newest.number
+                    }
+                };
+                is_of(self.name, &secret.spec.labels)
+                    && has_other_data
+                    && !self.withholds_newest(state, used)
+            })
+        };
+        // New data is no reason for a job to do its work again. Its next run gets the newest anyway.
+        if old.job.is_none() && spec.task.container.secrets.iter().any(is_stale) {
+            let secrets = spec.task.container.secrets.iter_mut();
+            for used in secrets.filter(|used| !self.withholds_newest(state, used)) {
+                used.revision =
+                    state.secret(used.id).map_or(used.revision, |secret| secret.newest.number);
+            }
+        }
+        spec
+    }
+
+    /// Whether a service keeps the data that it has of this secret. A rollback must not spread what may have failed the
+    /// deployment before it.
+    fn withholds_newest(&self, state: &State, used: &SecretRef) -> bool {
+        self.is_rollback && rollback::lacks_doubtful_data(state, used)
+    }
+
+    /// The spec with the ids that its networks, secrets and configs have now. Validation reports the missing ones.
+    fn linked(&self, state: &State, spec: &ServiceSpec) -> ServiceSpec {
+        let present = |id: NetworkId| {
+            let declared = self.items.iter().find_map(|item| match &item.content {
+                Content::Network(network) if network.id == id => Some(&network.spec.name),
+                _ => None,
+            });
+            declared.and_then(|name| state.network_by_name(name)).map_or(id, |found| found.id)
+        };
+        let mut spec = self.preview.map_or_else(|| spec.clone(), |id| preview::adapted(id, spec));
+        let task = &mut spec.task;
+        task.networks
+            .iter_mut()
+            .for_each(|network| network.network_id = present(network.network_id));
+        task.local_networks
+            .iter_mut()
+            .for_each(|network| network.network_id = present(network.network_id));
+        let options = std::mem::take(&mut task.network_options).into_iter();
+        task.network_options = options.map(|(id, options)| (present(id), options)).collect();
+        for used in &mut task.container.secrets {
+            used.id =
+                state.secret_by_name(used.kind, &used.name).map_or(used.id, |secret| secret.id);
+        }
+        spec
+    }
+
+    /// See [`may_take`].
+    pub fn owns(&self, labels: &Labels, recorded: Option<&str>) -> bool {
+        may_take(self.name, self.is_confined, labels, recorded)
+    }
+
+    /// Checks that an existing object belongs to this stack, because others are never taken over.
+    fn check_owner(
+        &self,
+        name: &str,
+        labels: &Labels,
+        recorded: Option<&str>,
+    ) -> Result<(), Failure> {
+        if self.owns(labels, recorded) {
+            return Ok(());
+        }
+        Err(Failure::precondition(format!(
+            "`{name}` exists, but does not belong to stack `{}`: remove it, or choose another name; \
+             a network, secret or config can also be `external`",
+            self.name
+        )))
+    }
+}
+
+/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port, a route or data of it.
+pub fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
+    let is_taken = |number| number != 0 && old.ports.iter().any(|port| port.published == number);
+    let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
+    let mut conflicts = validate::label_conflicts(state, new).into_iter();
+    let is_held = |key| state.own_route(key).is_some_and(|route| route.service.id == old.id);
+    let shares_route = new.routes.iter().any(|route| is_held(&route.key))
+        || conflicts.any(|conflict| [conflict.holder, conflict.claimant].contains(&old.spec.name));
+    shares_port
+        || shares_route
+        || writers::taken_volume(state, old, new).is_some()
+        || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))
+}
+
+/// The names of the volumes and the paths of the host that the tasks may write to.
+fn written_data(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
+    let paths = mounts.filter_map(|mount| match &mount.kind {
+        MountKind::Bind { source, .. } => Some(source.as_str()),
+        MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
+    });
+    paths.chain(spec.task.named_volumes())
+}
+
+fn absent(kind: &str, name: &str) -> Failure {
+    Failure::precondition(format!(
+        "the external {kind} `{name}` does not exist in the cluster: create it first"
+    ))
+}

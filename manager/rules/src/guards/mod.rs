@@ -1,0 +1,36 @@
+//! The refusals that `force` overrides, and the warnings that come with a change.
+//!
+//! They are pure functions of the store, so every client shows the same. No client has a rule of its own.
+
+mod labels;
+pub mod nodes;
+pub mod replacement;
+pub mod services;
+mod spelling;
+mod stacks;
+mod volumes;
+
+use shoal_model::control::{PlannedChange, Review};
+use shoal_store::State;
+
+/// Judges a change. An object that does not exist gets no objection, as the change itself reports that.
+pub fn review(state: &State, change: &PlannedChange, force: bool) -> Review {
+    let mut review = match change {
+        PlannedChange::Drain(id) => nodes::drain(state, *id),
+        PlannedChange::RemoveNode(id) => Review::warn(nodes::removal_warnings(state, *id)),
+        PlannedChange::RemoveMachine { id, purge } => {
+            Review { refusal: nodes::machine_refusal(state, *id, *purge), warnings: Vec::new() }
+        }
+        PlannedChange::TraefikLabels(settings) => labels::review(state, settings),
+        PlannedChange::Stack { services, names } => {
+            Review::warn(stacks::warnings(state, services, names))
+        }
+        PlannedChange::VolumePolicy { id, policy } => {
+            Review::warn(volumes::warnings(state, *id, policy))
+        }
+    };
+    if force {
+        review.refusal = None;
+    }
+    review
+}

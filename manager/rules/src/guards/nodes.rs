@@ -1,0 +1,120 @@
+//! What the drain or the removal of a node means for the data on it, and for its visitors.
+
+use crate::entrance::sole_way_in;
+use shoal_model::control::Review;
+use shoal_model::{NodeId, NodeState, Volume};
+use shoal_store::State;
+
+/// The volumes on a node that replicas of services are bound to. The task of a global service does not count: it ends
+/// with a drain, and has no other node to go to.
+pub fn held_volumes(state: &State, id: NodeId) -> impl Iterator<Item = &Volume> {
+    let volumes = state.volumes_by_node(id).map(|volume| &**volume);
+    volumes.filter(|volume| {
+        volume.bound_slots.iter().any(|key| key.slot > 0) && !users(state, volume).is_empty()
+    })
+}
+
+pub(super) fn drain(state: &State, id: NodeId) -> Review {
+    let node = state.node_name(id);
+    let mut lines = String::new();
+    let mut warnings = Vec::new();
+    for volume in held_volumes(state, id) {
+        let described = describe(state, volume);
+        lines += &format!("  {described}\n");
+        warnings.push(format!(
+            "the {described} is on {node}: its tasks stop until the node is activated, or until \
+             `shoal volume move {}` has moved it",
+            volume.name
+        ));
+    }
+    // The drain of a node that is down stops nothing.
+    let is_down = state.node(id).is_none_or(|node| node.status.state == NodeState::Down);
+    let stops_tasks = !lines.is_empty() && !is_down;
+    let refusal = stops_tasks.then(|| {
+        format!(
+            "node `{node}` is not drained, because tasks have their data on it:\n{lines}Use \
+             `shoal node drain --move-volumes` to move the data first, or --force to stop these \
+             tasks until the node is activated."
+        )
+    });
+    Review { refusal, warnings }
+}
+
+/// The user reads these after the removal.
+pub(super) fn removal_warnings(state: &State, id: NodeId) -> Vec<String> {
+    let formers = state.cluster().into_iter().flat_map(|cluster| &cluster.former_managers);
+    let tokens = formers.filter(|former| former.node_id == id).flat_map(|former| {
+        let root = state.access_port().map(|_| {
+            "it also knew the key of the access port's root: if you don't trust the machine, \
+                 run `shoal access open --new-root`, and let everybody log in again"
+                .to_owned()
+        });
+        [format!("the join tokens were rotated: {}", former.advice())].into_iter().chain(root)
+    });
+    let volumes = held_volumes(state, id).map(|volume| {
+        format!(
+            "the {} was on that node: its tasks wait for `shoal volume failover`, `restore` or `reset`",
+            describe(state, volume)
+        )
+    });
+    let visitors = sole_way_in(state, id)
+        .map(|reason| format!("visitors do not reach the sites any more, because {reason}"));
+    tokens.chain(volumes).chain(visitors).collect()
+}
+
+/// What would be lost with the node's machine. `purge`: its data is deleted too.
+pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<String> {
+    if state.nodes().all(|node| node.id == id) {
+        let refusal = "it is the last node: removing it deletes the cluster's services and secrets. Use \
+                       --force to do that";
+        return Some(refusal.to_owned());
+    }
+    if let Some(refusal) = state.volumes().find_map(|volume| spare_data(state, volume, id, purge)) {
+        return Some(refusal);
+    }
+    if let Some(reason) = sole_way_in(state, id) {
+        return Some(format!(
+            "visitors would not reach the sites any more, because {reason}: mend that, or use --force"
+        ));
+    }
+    // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
+    let held = state.volumes_by_node(id).filter(|volume| purge || !volume.bound_slots.is_empty());
+    let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "services keep their data on it, in the volumes {}: move each with `shoal volume move \
+             NAME@{}`, or use --force",
+            names.join(", "),
+            state.node_name(id)
+        )
+    })
+}
+
+/// Refuses to lose a standby copy or earlier data of `volume` that is on the node `id`, and may be needed.
+pub(super) fn spare_data(
+    state: &State,
+    volume: &Volume,
+    id: NodeId,
+    purge: bool,
+) -> Option<String> {
+    let has_copy = volume.whole_copies().any(|(node_id, _)| node_id == id);
+    let is_safe_elsewhere = !volume.status.awaits_data
+        && volume.node_id != id
+        && state.ready_node(volume.node_id).is_some();
+    let way_out = if has_copy && !is_safe_elsewhere {
+        "has a standby copy there, which may be all that is left of it: use `shoal volume failover`"
+    } else if purge && volume.status.former.iter().any(|former| former.node_id == id) {
+        "has earlier data set aside there: remove that with `shoal volume rm` on the machine"
+    } else {
+        return None;
+    };
+    Some(format!("volume `{}` {way_out}, or use --force", volume.name))
+}
+
+fn describe(state: &State, volume: &Volume) -> String {
+    format!("volume `{}` of {}", volume.name, users(state, volume).join(", "))
+}
+
+fn users(state: &State, volume: &Volume) -> Vec<String> {
+    volume.users(state.services().map(|service| &**service))
+}

@@ -1,0 +1,260 @@
+//! The warnings about what is new in the spec of a service.
+
+use super::spelling;
+use crate::{defaults, platforms};
+use shoal_model::error::escaped;
+use shoal_model::placement::AFFINITIES_MAX;
+use shoal_model::route_defaults::Defaults;
+use shoal_model::spec::{Mount, MountKind, OnPartition, UpdateConfig, UpdateOrder};
+use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec, fence};
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+/// Each warning is given once, when the service gets the setting. `siblings` names the services that are deployed
+/// together with it. `spec` need not be valid.
+pub fn warnings(state: &State, spec: &ServiceSpec, siblings: &BTreeSet<String>) -> Vec<String> {
+    let before = live_spec(state, &spec.name);
+    let mut warnings = fencing_warnings(state, spec, before);
+    warnings.extend(affinity_warnings(state, spec, before, siblings));
+    warnings.extend(traefik_warning(state, spec, before));
+    warnings.extend(replicas_warning(spec, before));
+    warnings.extend(platforms::warning(state, spec, before));
+    warnings.extend(filled_in_warning(state, spec, before));
+    let is_new = |label: &&String| before.is_none_or(|old| !old.labels.contains_key(*label));
+    warnings.extend(spec.labels.keys().filter(is_new).filter_map(|label| spelling::warning(label)));
+    let labels = spec.task.container.labels.keys();
+    let is_new =
+        |label: &&String| before.is_none_or(|old| !old.task.container.labels.contains_key(*label));
+    warnings.extend(labels.filter(is_new).filter_map(|label| spelling::misplaced_warning(label)));
+    if let Some(stored) = state.service_by_name(&spec.name).filter(|stored| !stored.pending_delete)
+    {
+        warnings.extend(gained_defaults_warning(state, stored, spec));
+        warnings.extend(lost_defaults_warning(state, stored, spec));
+        warnings.extend(lost_routes_warning(state, stored, spec));
+        warnings.extend(lost_variables_warning(&stored.spec, spec));
+        warnings.extend(other_volume_warnings(&stored.spec, spec));
+        warnings.extend(relabelled_warning(state, stored, spec));
+    }
+    warnings
+}
+
+/// 0.1.0 did not record whether `stop-first` was written, so a service that it has stored may have meant it.
+fn gained_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let gains = stored.defaults == Defaults::Swarm
+        && defaults::after_change(state, stored, spec, false).apply_to(spec);
+    (gains && spec.update.stated_order().is_none()).then(|| {
+        format!(
+            "`{}` has a route and no data, so from now on a new task starts before the old one stops: if two must \
+             never run at once, use `--update-order stop-first`, or `order: stop-first` in a stack file",
+            spec.name
+        )
+    })
+}
+
+/// Data or a port of the host ends the defaults of a route, which nobody expects of a new volume.
+fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let defaults = defaults::of_deployment(state, spec);
+    if !stored.has_route_defaults() || !defaults.is_routed(spec) || defaults.apply_to(spec) {
+        return None;
+    }
+    let gap = "its updates stop the old task first";
+    let stays = "a version that fails stays: if the old version can read what a new one writes, \
+                 use `--update-failure-action rollback`, or `deploy: {update_config: \
+                 {failure_action: rollback}}` in a stack file";
+    let loss = match (spec.update.stated_order(), spec.update.stated_failure_action()) {
+        (None, None) => format!("{gap}, and {stays}"),
+        (None, Some(_)) => gap.to_owned(),
+        (Some(_), None) => stays.to_owned(),
+        (Some(_), Some(_)) => return None,
+    };
+    Some(format!(
+        "`{}` now has a writable volume or bind, or a port of the host, so {loss}",
+        spec.name
+    ))
+}
+
+/// A slip in a volume's name gives a database an empty folder, in which it starts without complaint.
+fn other_volume_warnings(before: &ServiceSpec, spec: &ServiceSpec) -> Vec<String> {
+    let warning = |old: &Mount| {
+        let MountKind::Volume { name, .. } = &old.kind else { return None };
+        let is_replaced = spec.task.container.mounts.iter().any(|new| new.target == old.target);
+        (is_replaced && !name.is_empty() && spec.task.mount_of(name).is_none()).then(|| {
+            format!(
+                "`{}` no longer has volume `{name}` at {}, and starts without that data. The volume stays: if this is \
+                 not meant, roll the change back",
+                spec.name,
+                escaped(&old.target)
+            )
+        })
+    };
+    before.task.container.mounts.iter().filter_map(warning).collect()
+}
+
+/// Docker moves a service to another stack by its label. That matters only in a cluster with users.
+fn relabelled_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let asked = RecordedStack::asked_by(&spec.labels);
+    let is_new = asked != RecordedStack::asked_by(&stored.spec.labels) && asked != stored.stack();
+    (is_new && state.identities().next().is_some()).then(|| {
+        let place = stored.stack().map_or("no stack".to_owned(), |name| format!("stack `{name}`"));
+        format!(
+            "`{}` still belongs to {place} for viewers and deployers, whatever its label says: to move it, remove it \
+             and create it again",
+            spec.name
+        )
+    })
+}
+
+/// `docker stack deploy` drops `x-routes` without a word.
+fn lost_routes_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
+    let route = state.routes_of(stored.id).next()?;
+    (spec.routes.is_empty() && !spec.has_traefik_labels()).then(|| {
+        format!(
+            "`{}` loses the route `{}`, and has none left. If that is not meant: Docker's client \
+             ignores `x-routes`, and needs the label `shoal.routes`",
+            spec.name, route.spec.key
+        )
+    })
+}
+
+/// `docker stack deploy` drops `x-secret-env` too.
+fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<String> {
+    let variables = |spec: &ServiceSpec| -> BTreeSet<String> {
+        let used = spec.task.container.secrets.iter().filter(|used| used.is_variable);
+        used.map(|used| format!("`{}`", used.target)).collect()
+    };
+    let lost = Vec::from_iter(&variables(before) - &variables(spec));
+    (!lost.is_empty()).then(|| {
+        format!(
+            "`{}` no longer gets {} from a secret. If that is not meant: Docker's client ignores \
+             `x-secret-env`, and needs the label `shoal.secret-env`",
+            spec.name,
+            lost.join(", ")
+        )
+    })
+}
+
+/// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a monitor window of 5 s. A
+/// user may have written the same, so they count, and switch off the defaults of a route.
+fn filled_in_warning(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Option<String> {
+    let is_filled_in = |spec: &ServiceSpec| {
+        let config = spec.update;
+        config.states_stop_first
+            && config.monitor_ns == UpdateConfig::default().monitor_ns
+            && defaults::of_deployment(state, spec).apply_to(spec)
+    };
+    (is_filled_in(spec) && !before.is_some_and(is_filled_in)).then(|| {
+        format!(
+            "`{}` has a route, but its spec says stop-first, which Docker's client adds to any \
+             `--update-*` flag: for updates without a gap, use `--update-order start-first \
+             --update-failure-action rollback`",
+            spec.name
+        )
+    })
+}
+
+fn live_spec<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {
+    let service = state.service_by_name(name).filter(|service| !service.pending_delete)?;
+    Some(&service.spec)
+}
+
+/// Names the costs of fencing.
+fn fencing_warnings(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Vec<String> {
+    let is_fenced = |spec: &ServiceSpec| spec.effective_on_partition() == OnPartition::Stop;
+    let name = &spec.name;
+    let mut warnings = Vec::new();
+    if is_fenced(spec) && !before.is_some_and(is_fenced) {
+        let after = fence::signal_after(state.heartbeats().fence_timeout);
+        let is_bound =
+            spec.mode == ServiceMode::Global || spec.task.named_volumes().next().is_some();
+        let needless =
+            if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
+        warnings.push(format!(
+            "`{name}` has `--on-partition stop`: its tasks are stopped after {after:?} without \
+             contact to the managers, and all of them stop if the managers lose their quorum{needless}"
+        ));
+    }
+    let fails_over = |spec: &ServiceSpec, volume: &str| {
+        spec.volumes
+            .get(volume)
+            .and_then(|policy| policy.copies.as_ref()?.failover_within)
+            .is_some()
+    };
+    for volume in spec.volumes.keys().filter(|volume| fails_over(spec, volume)) {
+        if !before.is_some_and(|before| fails_over(before, volume)) {
+            warnings.push(format!(
+                "volume `{volume}` fails over by itself: `{name}` is stopped when its node loses \
+                 contact with the managers, also if they only lose their quorum"
+            ));
+        }
+    }
+    let conflicts =
+        |spec: &ServiceSpec| is_fenced(spec) && spec.update.order == UpdateOrder::StartFirst;
+    if conflicts(spec) && !before.is_some_and(conflicts) {
+        warnings.push(format!(
+            "`{name}` is updated stop-first although it asks for start-first: `--on-partition \
+             stop` never runs a slot twice"
+        ));
+    }
+    warnings
+}
+
+/// An affinity may name a service that comes later. But with a typing error, `--apart` would protect nothing.
+fn affinity_warnings(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+    siblings: &BTreeSet<String>,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    // Validation refuses a spec that has more.
+    for affinity in spec.affinities.iter().take(AFFINITIES_MAX) {
+        let name = &affinity.service;
+        let is_old = before.is_some_and(|before| before.affinities.contains(affinity));
+        let exists =
+            *name == spec.name || siblings.contains(name) || live_spec(state, name).is_some();
+        if !is_old && !exists {
+            warnings.push(format!(
+                "`{}` has `{affinity}`, but there is no service `{name}` yet",
+                spec.name
+            ));
+        }
+    }
+    warnings
+}
+
+/// Says that the cluster does not read a service's labels for Traefik.
+fn traefik_warning(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Option<String> {
+    let has_router = |spec: &ServiceSpec| {
+        let mut names = spec.labels.keys().chain(spec.task.container.labels.keys());
+        names.any(|name| name.starts_with("traefik.http.routers."))
+    };
+    let is_first = has_router(spec) && !before.is_some_and(has_router);
+    let hint = "the cluster does not read Traefik's labels: unless you run Traefik, use \
+                `shoal swarm update --traefik-labels`";
+    (is_first && state.traefik_settings().is_none()).then(|| hint.to_owned())
+}
+
+/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy` always sends them.
+fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
+    let asked = spec.autoscaled_replicas()?;
+    let kept = before?.autoscaled_replicas()?;
+    (asked != kept).then(|| {
+        format!(
+            "`{}` is autoscaled, so it does not get {asked} replicas: change the range of \
+             `--autoscale` or of the label `shoal.autoscale`",
+            spec.name
+        )
+    })
+}

@@ -1,0 +1,7 @@
+//! Making, changing and expiring identities and their credentials. See docs/reference/identities.md.
+
+pub mod credentials;
+pub mod grants;
+pub mod lifecycle;
+#[cfg(test)]
+mod tests;

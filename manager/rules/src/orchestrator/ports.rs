@@ -1,0 +1,64 @@
+//! Tasks that wait for the ports of their routes: which ports these are, and for how long the tasks may wait.
+
+use super::places::is_live;
+use crate::Moment;
+use crate::defaults::route_ports;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::{Service, ServiceSpec, Task, TaskState};
+use shoal_store::State;
+use std::time::Duration;
+
+/// The time that a program has to open its port, unless the spec has a deadline. It is enough for a slow runtime and a
+/// short migration, and the old task serves meanwhile.
+const DEADLINE_DEFAULT: Duration = Duration::from_secs(120);
+
+/// Most changes of the routes replace no task, so a task that is not ready may be waiting for a port that no route has any
+/// more. This gives such tasks the present ports. A task that serves is never written, because that would restart its
+/// probation.
+pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> {
+    let ports = route_ports(state, service);
+    let tasks = state.tasks_by_service(service.id).filter(|task| {
+        is_live(task)
+            && task.status.state == TaskState::Running
+            && !task.status.ready
+            && task.route_ports != ports
+    });
+    let corrected = tasks.map(|task| Task { route_ports: ports.clone(), ..Task::clone(task) });
+    corrected.map(|task| StoreAction::Update(Object::Task(Box::new(task)))).collect()
+}
+
+/// The time that the spec grants to a start, by its health check or its liveness probe.
+pub(super) fn start_period(spec: &ServiceSpec) -> Duration {
+    let health_ns = spec.task.container.healthcheck.as_ref().map(|check| check.start_period_ns);
+    let liveness_ms = spec.task.liveness.as_ref().map(|probe| probe.start_period_ms);
+    let longest = health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
+    longest.unwrap_or_default()
+}
+
+/// For how long a task may wait for its port. `None`: for ever.
+pub(super) fn deadline(spec: &ServiceSpec) -> Option<Duration> {
+    match spec.update_deadline_ms {
+        Some(ms) => (ms > 0).then(|| Duration::from_millis(ms)),
+        None => Some(DEADLINE_DEFAULT + start_period(spec)),
+    }
+}
+
+/// For how long only a closed port has kept the task from serving. Its record has not changed since that began.
+pub(super) fn waited(state: &State, task: &Task, now: Moment) -> Option<Duration> {
+    let node = state.node(task.node_id?)?;
+    let waits = is_live(task) && task.status.awaits_port && !task.status.ready && !node.is_down();
+    waits.then(|| now.age(task.meta.updated_at))
+}
+
+/// Says that the task has not opened its port in time, and what to do. `None` if that is not so.
+pub fn missed_port(state: &State, service: &Service, task: &Task, now: Moment) -> Option<String> {
+    let deadline = deadline(&service.spec)?;
+    let why = task.status.err.trim_start_matches("not ready: ");
+    (waited(state, task, now)? >= deadline).then(|| {
+        format!(
+            "`{}` does not serve after {deadline:?}: {why}. Check the port of the route; if the \
+             program needs longer to start, raise `--update-deadline` (label `shoal.update-deadline`)",
+            task.name()
+        )
+    })
+}

@@ -1,0 +1,332 @@
+//! How far each place of a service is in an update. The updater acts on this, and `svc explain` reports it.
+
+use super::inputs::{Place, is_wanted};
+use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
+use super::restart::ended_badly;
+use crate::Moment;
+use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
+use shoal_model::task::{ExitRecord, RefusalKind};
+use shoal_model::volume::SlotKey;
+use shoal_model::{Service, Task, TaskState, Timestamp};
+use shoal_store::{State, check_fit, holds_node};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Failed tasks in one place after which an update that tolerates failures moves on.
+pub const ATTEMPTS_PER_PLACE: usize = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The old task has no successor yet.
+    Outdated,
+    /// The successor is getting a node and its image.
+    Preparing,
+    /// The successor could start.
+    Prepared,
+    /// The successor fits only where the old task is.
+    Cramped,
+    /// The successor fits nowhere, and stopping the old task would not help.
+    Blocked,
+    /// The old task is stopping, or the new one is starting or on probation.
+    Moving,
+    /// The new task has passed its health check beside the old one.
+    Overlapping,
+    /// The old task was stopped, and the new one has found no node.
+    Displaced,
+    /// The place has no node, or its node is down. The update is not the cause and does not wait.
+    Absent,
+    /// The new version keeps failing here.
+    Failed,
+    Done,
+}
+
+/// The state of one place during an update.
+pub(super) struct Step<'a> {
+    pub(super) place: Place,
+    pub(super) tasks: PlaceTasks<'a>,
+    pub(super) stage: Stage,
+    /// The wanted task of the current version.
+    pub(super) new: Option<&'a Task>,
+    /// The wanted tasks of older versions.
+    pub(super) old: Vec<&'a Task>,
+    /// Tasks of this update that ended badly, oldest first.
+    pub(super) failures: Vec<&'a Task>,
+}
+
+pub(super) struct Progress<'a> {
+    state: &'a State,
+    service: &'a Service,
+    now: Moment,
+    started_at: Timestamp,
+    /// The places in the order of replacement: those with the least to lose come first.
+    pub(super) steps: Vec<Step<'a>>,
+}
+
+impl<'a> Progress<'a> {
+    pub(super) fn of(state: &'a State, service: &'a Service, now: Moment) -> Self {
+        let started_at =
+            service.update_status.as_ref().map_or(now.wall, |status| status.started_at);
+        let mut progress = Self { state, service, now, started_at, steps: Vec::new() };
+        let mut steps: Vec<_> = places(service, state.tasks_by_service(service.id))
+            .into_iter()
+            .filter(|(_, place)| place.tasks.iter().any(|task| task.desired != TaskState::Remove))
+            .map(|(place, tasks)| progress.step(place, tasks))
+            .collect();
+        // Room that went to a waiting replica of the same service is not lost.
+        let gained = steps.iter().filter(|step| progress.has_gained_node(step)).count();
+        let displaced = steps.iter_mut().filter(|step| step.stage == Stage::Displaced);
+        displaced.take(gained).for_each(|step| step.stage = Stage::Absent);
+        let worth = |task: &&Task| (progress.serves(task), progress.is_proven(task));
+        steps.sort_by_cached_key(|step| (step.old.iter().map(worth).max(), step.place));
+        progress.steps = steps;
+        progress
+    }
+
+    pub(super) fn at(&self, stages: &[Stage]) -> impl Iterator<Item = &Step<'a>> {
+        self.steps.iter().filter(|step| stages.contains(&step.stage))
+    }
+
+    /// A crash of the place's new task that its node has repaired, because the monitor window was over. It counts as a
+    /// failure only with the defaults of a route, and only while the service can still go back.
+    pub(super) fn late_crash(&self, step: &Step<'a>) -> Option<&'a ExitRecord> {
+        let status = self.service.update_status.as_ref()?;
+        let counts = self.service.has_route_defaults()
+            && !status.state.is_rollback()
+            && self.service.rollout().failure_action == FailureAction::Rollback;
+        let new = step.new.filter(|new| counts && self.is_own(new))?;
+        new.status.exits.iter().find(|exit| exit.is_crash())
+    }
+
+    /// How many places have had their turn in this update, or have it now.
+    pub(super) fn begun(&self) -> usize {
+        let has_begun = |step: &&Step<'_>| match step.stage {
+            Stage::Moving | Stage::Overlapping | Stage::Displaced | Stage::Failed => true,
+            Stage::Done => step.new.is_some_and(|task| self.is_own(task)),
+            Stage::Outdated
+            | Stage::Preparing
+            | Stage::Prepared
+            | Stage::Cramped
+            | Stage::Blocked
+            | Stage::Absent => !step.failures.is_empty(),
+        };
+        self.steps.iter().filter(has_begun).count()
+    }
+
+    /// How many waiting successors were made together with one that the updater has let take over.
+    pub(super) fn late(&self) -> usize {
+        let is_accident = |task: &Task| {
+            self.awaits_lost_node(task)
+                || (ended_badly(task) && task.meta.updated_at >= self.started_at)
+        };
+        let had_turn = self.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]).filter(|step| {
+            !step.tasks.tasks.iter().any(|task| !self.is_own(task) && is_accident(task))
+        });
+        let made_at = |step: &Step<'_>| step.new.map(|task| task.meta.created_at);
+        let batches: BTreeSet<_> = had_turn.filter_map(made_at).collect();
+        let waiting = self.at(&[Stage::Preparing, Stage::Prepared, Stage::Cramped]);
+        waiting.filter_map(made_at).filter(|at| batches.contains(at)).count()
+    }
+
+    /// The place of the last good task, as long as that task must stay: no new task has outlived its window, and
+    /// another place still can do so or has failed to. Parallelism 0 asks to replace all tasks at once.
+    pub(super) fn last_good(&self) -> Option<Place> {
+        let mut new = self.steps.iter().filter_map(|step| step.new);
+        let has_lasted = |task: &Task| self.window_left(task) == Some(Duration::ZERO);
+        if self.service.rollout().parallelism == 0 || new.any(has_lasted) {
+            return None;
+        }
+        let last = self.steps.last().filter(|step| step.old.iter().any(|old| self.serves(old)))?;
+        let is_trial = |step: &Step<'_>| match step.stage {
+            Stage::Absent | Stage::Blocked => false,
+            Stage::Done => step.new.is_some_and(is_live),
+            Stage::Moving | Stage::Overlapping | Stage::Displaced | Stage::Failed => true,
+            Stage::Outdated | Stage::Preparing | Stage::Prepared | Stage::Cramped => {
+                step.place != last.place
+            }
+        };
+        self.steps.iter().any(is_trial).then_some(last.place)
+    }
+
+    /// The rest of the monitor window, which is longer than the default probation. `None` if the task does not serve.
+    pub(super) fn window_left(&self, task: &Task) -> Option<Duration> {
+        let window_ns = if task.status.has_flapped() { 0 } else { self.service.window_ns() };
+        let window = Duration::from_nanos(window_ns);
+        self.serves(task).then(|| window.saturating_sub(self.now.age(task.meta.updated_at)))
+    }
+
+    /// A volume has one writer at a time, a fenced task never runs beside another, and a job that runs to completion never
+    /// takes over from a running task.
+    /// In the host's network the old task would answer the probes of the new one.
+    pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
+        let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
+        let shares_volumes =
+            |old: &Task| self.service.has_route_defaults() && !old.spec.writes_data();
+        self.service.starts_first()
+            && self.service.spec.task.node_network != Some(NodeNetwork::Host)
+            && step.old.iter().all(|old| {
+                (old.volumes.is_empty() || shares_volumes(old))
+                    && old.on_partition == OnPartition::Keep
+            })
+            && !step.tasks.tasks.iter().any(|task| completed(task))
+    }
+
+    /// The new task of the place has no node, and is there to replace a task whose node is down.
+    pub(super) fn is_standby(&self, step: &Step<'_>) -> bool {
+        step.new.is_some_and(|new| new.node_id.is_none()) && self.has_stranded_task(step)
+    }
+
+    /// Returns a standby task (see `is_standby`) that was made before the update.
+    pub(super) fn outdated_standby(&self, step: &Step<'a>) -> Option<&'a Task> {
+        step.old.iter().copied().find(|old| old.node_id.is_none() && self.has_stranded_task(step))
+    }
+
+    fn has_stranded_task(&self, step: &Step<'_>) -> bool {
+        step.tasks.live().any(|task| holds_node(task) && self.awaits_lost_node(task))
+    }
+
+    /// Tasks of the place that take up room on a reachable node.
+    pub(super) fn placed(&self, step: &Step<'a>) -> impl Iterator<Item = &'a Task> {
+        let tasks = step.tasks.tasks.iter().map(|&task| &**task);
+        tasks.filter(|task| holds_node(task) && !self.awaits_lost_node(task))
+    }
+
+    fn step(&self, place: Place, tasks: PlaceTasks<'a>) -> Step<'a> {
+        let all = || tasks.tasks.iter().map(|&task| &**task);
+        let (mut new, old): (Vec<_>, Vec<_>) = all()
+            .filter(|task| is_wanted(task))
+            .partition(|task| is_current(self.state, self.service, task));
+        let failures = all().filter(|task| has_failed(task) && self.is_own(task)).collect();
+        let mut step = Step { place, tasks, stage: Stage::Outdated, new: new.pop(), old, failures };
+        step.stage = self.stage(&step);
+        step
+    }
+
+    fn stage(&self, step: &Step<'a>) -> Stage {
+        if step.failures.len() >= ATTEMPTS_PER_PLACE {
+            return Stage::Failed;
+        }
+        let is_occupied = self.placed(step).next().is_some();
+        let Some(new) = step.new else {
+            return match (step.old.is_empty(), is_occupied) {
+                (false, _) => Stage::Outdated,
+                (true, true) => Stage::Moving,
+                (true, false) => Stage::Absent,
+            };
+        };
+        if !is_live(new) {
+            return if has_failed(new) { Stage::Failed } else { Stage::Done };
+        }
+        if self.awaits_lost_node(new) || self.is_standby(step) {
+            return Stage::Absent;
+        }
+        let is_refused = !new.status.refusals.is_empty();
+        let passed = self.is_proven(new) || (is_serving(new) && new.spec.has_health_check());
+        match step.old.first() {
+            Some(old) if is_refused => self.stage_without_node(new, old),
+            Some(_) if new.desired == TaskState::Ready => match new.status.state {
+                TaskState::Ready => Stage::Prepared,
+                _ => Stage::Preparing,
+            },
+            Some(_) if passed => Stage::Overlapping,
+            None if passed => Stage::Done,
+            None if is_refused && !is_occupied && self.has_stopped_old(step) => Stage::Displaced,
+            None if is_refused && !is_occupied => Stage::Absent,
+            Some(_) | None if self.is_written_off(new) => Stage::Failed,
+            Some(_) | None => Stage::Moving,
+        }
+    }
+
+    /// Refusals can be stale and do not say whose room is missing, so this checks the store itself.
+    fn stage_without_node(&self, new: &Task, old: &Task) -> Stage {
+        let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
+        let fits = |id, without| {
+            check_fit(self.state, new, id, without).is_ok() && (!new.needs_network() || in_mesh(id))
+        };
+        let frees_room =
+            if new.status.refusals.iter().any(|refusal| refusal.filter == RefusalKind::Address) {
+                let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
+                let networks = self.state.networks_of(new);
+                networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
+            } else if self.state.nodes().any(|node| fits(node.id, None)) {
+                return Stage::Preparing;
+            } else {
+                old.node_id.is_some_and(|node_id| fits(node_id, Some(old)))
+            };
+        if frees_room { Stage::Cramped } else { Stage::Blocked }
+    }
+
+    /// Outside a monitor window a crashing task is restarted by its node and never reported as failed.
+    fn is_written_off(&self, task: &Task) -> bool {
+        self.service.rollout().failure_action == FailureAction::Continue
+            && task.status.exits.len() >= ATTEMPTS_PER_PLACE
+    }
+
+    fn has_stopped_old(&self, step: &Step<'_>) -> bool {
+        step.tasks.tasks.iter().any(|task| {
+            let node = task.node_id.and_then(|id| self.state.node(id));
+            task.status.state == TaskState::Shutdown
+                && task.meta.updated_at >= self.started_at
+                && node.is_some_and(|node| node.takes_tasks())
+        })
+    }
+
+    fn has_gained_node(&self, step: &Step<'_>) -> bool {
+        step.new.is_some_and(|task| holds_node(task) && self.is_own(task))
+            && step.tasks.tasks.iter().all(|task| {
+                self.is_own(task) || (!holds_node(task) && task.meta.updated_at < self.started_at)
+            })
+    }
+
+    /// The task was created during this update.
+    fn is_own(&self, task: &Task) -> bool {
+        task.spec_version >= self.service.spec_version && task.meta.created_at >= self.started_at
+    }
+
+    fn serves(&self, task: &Task) -> bool {
+        is_serving(task) && !self.awaits_lost_node(task)
+    }
+
+    fn is_proven(&self, task: &Task) -> bool {
+        probation_left(self.state, self.service, task, self.now) == Some(Duration::ZERO)
+    }
+
+    fn awaits_lost_node(&self, task: &Task) -> bool {
+        let lost = |id| self.state.node(id).is_none_or(|node| node.is_down());
+        let slot = SlotKey { service_id: task.service_id, slot: task.slot };
+        let mut volumes = task.spec.named_volumes();
+        match task.node_id {
+            Some(id) => lost(id),
+            None => volumes.any(|name| self.state.home_of(slot, name).is_some_and(lost)),
+        }
+    }
+}
+
+/// A task with a published port, a route or a health check is a server, not a job, so even a clean exit is a failure.
+fn has_failed(task: &Task) -> bool {
+    let is_server = !task.ports.is_empty() || task.routed || task.spec.has_health_check();
+    ended_badly(task) || (is_server && task.status.state == TaskState::Complete)
+}
+
+/// The new task that a running update is waiting for.
+pub enum Obstacle<'a> {
+    /// The task has no node or keeps crashing, so waiting will not help.
+    Stuck(&'a Task),
+    /// The task does not serve yet.
+    Starting(&'a Task),
+    /// The task serves, but has not done so for long enough.
+    OnProbation(&'a Task),
+}
+
+/// What the service's update is waiting for, if anything.
+pub fn obstacle<'a>(state: &'a State, service: &'a Service, now: Moment) -> Option<Obstacle<'a>> {
+    let progress = Progress::of(state, service, now);
+    let first = |stage| progress.at(&[stage]).find_map(|step| step.new);
+    let moving = first(Stage::Moving).map(|task| match is_serving(task) {
+        _ if task.status.exits.len() >= ATTEMPTS_PER_PLACE => Obstacle::Stuck(task),
+        true => Obstacle::OnProbation(task),
+        false => Obstacle::Starting(task),
+    });
+    moving
+        .or_else(|| first(Stage::Preparing).map(Obstacle::Starting))
+        .or_else(|| first(Stage::Displaced).or_else(|| first(Stage::Blocked)).map(Obstacle::Stuck))
+}

@@ -1,0 +1,400 @@
+//! Rolls out a changed spec: replaces the tasks of older versions, a few places at a time.
+//!
+//! A successor is first prepared beside the old task: it gets a node and its image. Stop-first then stops the old task,
+//! and start-first starts the new one. In either order the old task stops first if the successor needs its room. The
+//! place counts against the parallelism until the new task has passed its health check or its probation.
+//!
+//! While a [verdict](crate::judge) on the requests is pending, both versions serve and the update takes no step.
+
+use super::deadline;
+use super::inputs::{Inputs, is_wanted};
+use super::new_task::TaskFactory;
+use super::places::{end, is_current, is_live, probation_left};
+use super::progress::{Progress, Stage, Step};
+use super::restart::{Verdict, judge};
+use crate::access::Later;
+use crate::allocator::{self, AllocationError};
+use crate::volumes::protection::for_rollback;
+use crate::{Moment, Pass, rollback, validate};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::spec::FailureAction;
+use shoal_model::survey::Score;
+use shoal_model::{Service, ServiceSpec, Task, TaskState};
+use std::time::Duration;
+
+/// The most blocked places that an update skips. If more are blocked, the spec is the likely cause, and further
+/// successors would only load the scheduler.
+const BLOCKED_SKIPPED_MAX: usize = 32;
+
+/// Stages that count against the parallelism.
+const IN_FLIGHT: [Stage; 3] = [Stage::Moving, Stage::Overlapping, Stage::Displaced];
+
+/// Stages in which a successor waits for its turn.
+const QUEUED: [Stage; 3] = [Stage::Preparing, Stage::Prepared, Stage::Cramped];
+
+/// Takes the next step of the update of a settled service, if there is one to take.
+pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
+    let service = inputs.service;
+    let status = service.update_status.as_ref();
+    let mut tasks = inputs.state.tasks_by_service(service.id);
+    let has_old = tasks.any(|task| is_wanted(task) && !is_current(inputs.state, service, task));
+    if !has_old && !status.is_some_and(|status| status.state.is_moving()) {
+        return;
+    }
+    let progress = Progress::of(inputs.state, service, inputs.now);
+    let new = progress.steps.iter().filter_map(|step| step.new);
+    new.flat_map(|task| {
+        [probation_left(inputs.state, service, task, inputs.now), progress.window_left(task)]
+    })
+    .flatten()
+    .filter(|left| !left.is_zero())
+    .for_each(|left| pass.wake_after(left));
+    match status {
+        // The update knows its own tasks, and so its failures, by their being made after its start.
+        Some(status) if status.state.is_moving() && inputs.now.is_ahead(status.started_at) => {
+            let status = UpdateStatus { started_at: inputs.now.wall, ..status.clone() };
+            pass.actions.push(with_status(service, status));
+        }
+        Some(status) if status.state.is_moving() => advance(inputs, &progress, status, pass),
+        Some(status)
+            if status.awaits_start
+                && !status.held
+                && deadline::spared(inputs, &progress).is_none() =>
+        {
+            pass.actions.push(with_status(service, after_slow_start(status)));
+        }
+        Some(status) if status.state.is_paused() => {
+            let beside_old = progress.steps.iter().filter(|step| !step.old.is_empty());
+            let successors =
+                beside_old.filter(|step| !progress.is_standby(step)).filter_map(|step| step.new);
+            let waiting = successors.filter(|task| task.desired == TaskState::Ready);
+            pass.actions.extend(waiting.map(|task| end(task, TaskState::Shutdown)));
+        }
+        Some(_) | None => {
+            // These places were on unreachable nodes when the update ended. They get its parallelism and its checks.
+            let is_due = |step: &Step<'_>| {
+                !step.old.is_empty()
+                    && (step.new.is_none()
+                        || !matches!(step.stage, Stage::Absent | Stage::Done | Stage::Failed))
+            };
+            if progress.steps.iter().any(is_due) {
+                pass.actions.push(with_status(service, UpdateStatus::updating(inputs.now.wall)));
+            }
+        }
+    }
+}
+
+fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
+    let config = inputs.service.rollout();
+    let steps = progress.steps.iter();
+    let failed =
+        steps.filter(|step| !step.failures.is_empty() || progress.late_crash(step).is_some());
+    let failed = failed.count() as u64;
+    let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
+    if failed > tolerated && config.failure_action != FailureAction::Continue {
+        pass.actions.extend(fail(inputs, status, &why_failed(progress).unwrap_or_default()));
+        return;
+    }
+    if let Some(score) = inputs.verdict.failure() {
+        pass.actions.extend(fail_by_requests(inputs, status, score));
+        return;
+    }
+    if let Some(noted) = with_unconfirmed_failures(inputs, status) {
+        pass.actions.push(noted);
+        return;
+    }
+    if inputs.verdict.keeps_old_tasks() {
+        return;
+    }
+    if is_exhausted(progress) {
+        finish(inputs, progress, status, pass);
+        return;
+    }
+    match deadline::left(inputs, progress, status) {
+        Some(Duration::ZERO) => {
+            pass.actions.extend(miss_deadline(inputs, progress, status));
+            return;
+        }
+        Some(left) => pass.wake_after(left),
+        None => {}
+    }
+    let at_once = match config.parallelism {
+        0 => usize::MAX,
+        n => usize::try_from(n).unwrap_or(usize::MAX),
+    };
+    let mut room = at_once.saturating_sub(progress.at(&IN_FLIGHT).count());
+    if config.delay_ns > 0 {
+        // The places of a batch are not ready at the same moment. The delay holds back only the next batch.
+        let in_batch = progress.begun() % at_once;
+        room = room.min(at_once - in_batch);
+        if let Some(wait) = delay_left(inputs, progress) {
+            pass.wake_after(wait);
+            room = if in_batch == 0 { 0 } else { room.min(progress.late()) };
+        }
+    }
+    let last_good = progress.last_good();
+    let queued = progress.at(&QUEUED).filter(|step| Some(step.place) != last_good).count()
+        + progress.at(&[Stage::Blocked]).skip(BLOCKED_SKIPPED_MAX).count();
+    // Stop-first pulls the images of the next batch early. With start-first that would take this batch's spare room.
+    let batch = if inputs.service.starts_first() { room } else { at_once };
+    let mut ahead = batch.saturating_sub(queued);
+    room = switch_over(progress, room, pass);
+    for step in progress.at(&[Stage::Outdated]) {
+        let mut placed = progress.placed(step);
+        if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) {
+            if take(&mut ahead) {
+                pass.actions.extend(successor(inputs, step));
+            }
+        } else if let Some(standby) = progress.outdated_standby(step) {
+            // The stranded task stays until a standby of the new version is ready to take over.
+            pass.actions.push(end(standby, TaskState::Shutdown));
+        } else if step.old.iter().all(|old| !old.status.refusals.is_empty()) || take(&mut room) {
+            stop_old(step, pass);
+        }
+    }
+}
+
+/// Lets at most `room` waiting successors take over. Returns the room that is left.
+fn switch_over(progress: &Progress<'_>, mut room: usize, pass: &mut Pass) -> usize {
+    let last_good = progress.last_good();
+    // A place that holds two tasks is about to free the room of one.
+    let is_doubled = |step| progress.starts_first(step) && progress.placed(step).count() > 1;
+    let room_comes =
+        progress.steps.iter().filter(|step| step.stage != Stage::Failed).any(is_doubled);
+    for step in progress.at(&[Stage::Prepared, Stage::Cramped, Stage::Overlapping]) {
+        if step.stage == Stage::Prepared && progress.starts_first(step) {
+            if let Some(new) = step.new.filter(|_| take(&mut room)) {
+                let desired = TaskState::Running;
+                pass.actions.push(StoreAction::SetDesired { task_id: new.id, desired });
+            }
+            continue;
+        }
+        let waits = Some(step.place) == last_good || (step.stage == Stage::Cramped && room_comes);
+        if !waits && (step.stage == Stage::Overlapping || take(&mut room)) {
+            stop_old(step, pass);
+        }
+    }
+    room
+}
+
+fn take(budget: &mut usize) -> bool {
+    let has_some = *budget > 0;
+    *budget -= usize::from(has_some);
+    has_some
+}
+
+fn stop_old(step: &Step<'_>, pass: &mut Pass) {
+    pass.actions.extend(step.old.iter().map(|task| end(task, TaskState::Shutdown)));
+}
+
+fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
+    let not_before = match step.failures.last().map(|task| judge(inputs, &step.tasks.tasks, task)) {
+        Some(Verdict::Replace(at)) => at,
+        Some(Verdict::Stay) | None => None,
+    };
+    TaskFactory::new(inputs).prepare(step.place, not_before)
+}
+
+/// The rest of `--update-delay` after the last batch.
+fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
+    let delay = Duration::from_nanos(inputs.service.rollout().delay_ns);
+    let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
+    let started = started.filter_map(|step| {
+        // A rollback keeps the tasks that the update had not reached. They are no batch that it has to wait for.
+        let new = step.new.filter(|task| task.spec_version >= inputs.service.spec_version)?;
+        Some(since_takeover(step, new, inputs.now))
+    });
+    let failed = progress.steps.iter().filter_map(|step| step.failures.first());
+    let passed = started.chain(failed.map(|task| inputs.now.age(task.meta.updated_at))).min()?;
+    (passed < delay).then(|| delay - passed)
+}
+
+/// How long ago `new` began to serve in its place.
+///
+/// The record of a task that crashes or flaps changes each time. That must neither restart the delay nor end it, so for such a
+/// task the end of its predecessor counts.
+fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
+    if new.status.restarts == 0 && !new.status.has_flapped() {
+        return now.age(new.meta.updated_at);
+    }
+    let replaced = step.tasks.tasks.iter().filter(|task| !is_wanted(task));
+    replaced.map(|task| now.age(task.meta.updated_at)).fold(now.age(new.meta.created_at), Ord::min)
+}
+
+/// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still starting.
+fn miss_deadline(
+    inputs: &Inputs<'_>,
+    progress: &Progress<'_>,
+    status: &UpdateStatus,
+) -> Vec<StoreAction> {
+    let why = deadline::why_late(inputs, progress);
+    let Some(task) = deadline::spared(inputs, progress) else {
+        return fail(inputs, status, &why);
+    };
+    let why = format!(
+        "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
+        task.name()
+    );
+    vec![paused(inputs.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
+}
+
+/// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that task counts.
+fn after_slow_start(status: &UpdateStatus) -> UpdateStatus {
+    if status.state.is_rollback() {
+        UpdateStatus::rolling_back(status.started_at, "rollback resumed".to_owned())
+    } else {
+        UpdateStatus::updating(status.started_at)
+    }
+}
+
+/// Every place has had its turn, except perhaps that of the last good task, which a failing version does not get.
+fn is_exhausted(progress: &Progress<'_>) -> bool {
+    let only_failures = progress.at(&[Stage::Failed]).next().is_some()
+        && !progress.at(&[Stage::Done]).any(|step| step.new.is_some_and(is_live));
+    let kept = progress.last_good().filter(|_| only_failures);
+    progress.steps.iter().all(|step| {
+        matches!(step.stage, Stage::Done | Stage::Failed | Stage::Absent)
+            || (Some(step.place) == kept && !IN_FLIGHT.contains(&step.stage))
+    })
+}
+
+/// Ends the update once the monitor windows are over. They are measured by the managers' clock: a node's may differ.
+fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
+    let now = inputs.now;
+    let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);
+    let left = done
+        .filter(|task| task.status.restarts == 0 && !task.status.has_flapped())
+        .filter_map(|task| {
+            Duration::from_nanos(task.monitor_ns?).checked_sub(now.age(task.meta.updated_at))
+        });
+    if let Some(left) = left.max().filter(|left| !left.is_zero()) {
+        pass.wake_after(left);
+        return;
+    }
+    let keeps_old = |step: &&Step<'_>| step.stage != Stage::Absent && !step.old.is_empty();
+    let kept = progress.steps.iter().filter(keeps_old).count();
+    let (state, message) = match why_failed(progress) {
+        Some(why) if kept > 0 => {
+            let why = format!("{why}; kept {} of the old version", count(kept));
+            pass.actions.push(paused(inputs.service, status, &why));
+            return;
+        }
+        // A rollback keeps its reason.
+        _ if status.state.is_rollback() => (UpdateState::RollbackCompleted, status.message.clone()),
+        Some(why) => (UpdateState::Completed, format!("update completed; {why}")),
+        None => (UpdateState::Completed, "update completed".to_owned()),
+    };
+    let status = UpdateStatus { state, completed_at: Some(now.wall), message, ..*status };
+    pass.actions.push(with_status(inputs.service, status));
+}
+
+fn why_failed(progress: &Progress<'_>) -> Option<String> {
+    let mut failed = progress.steps.iter().filter_map(|step| {
+        let task =
+            step.failures.first().copied().or(step.new.filter(|_| step.stage == Stage::Failed));
+        task.map(|task| &task.status.err).or_else(|| Some(&progress.late_crash(step)?.reason))
+    });
+    let err = failed.next()?;
+    let colon = if err.is_empty() { "" } else { ": " };
+    Some(format!("{} of the new version failed{colon}{err}", count(1 + failed.count())))
+}
+
+fn count(tasks: usize) -> String {
+    if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
+}
+
+/// Keeps the numbers that an update goes on against, for the user's warning.
+fn with_unconfirmed_failures(inputs: &Inputs<'_>, status: &UpdateStatus) -> Option<StoreAction> {
+    let crate::judge::Verdict::Unconfirmed(score) = inputs.verdict else { return None };
+    let score = Some(score);
+    (status.score != score)
+        .then(|| with_status(inputs.service, UpdateStatus { score, ..status.clone() }))
+}
+
+/// Fails an update or a canary, and keeps the numbers in its status.
+pub(super) fn fail_by_requests(
+    inputs: &Inputs<'_>,
+    status: &UpdateStatus,
+    score: Score,
+) -> Vec<StoreAction> {
+    let mut actions = fail(inputs, status, &score.to_string());
+    for action in &mut actions {
+        if let StoreAction::Update(Object::Service(service)) = action
+            && let Some(status) = &mut service.update_status
+        {
+            status.score = Some(score);
+        }
+    }
+    actions
+}
+
+fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction> {
+    let service = inputs.service;
+    // A rollback already targets the last spec that is known to work.
+    let rolls_back = status.canary.is_some()
+        || (service.rollout().failure_action == FailureAction::Rollback
+            && !status.state.is_rollback());
+    let fallback = rollback::fallback(inputs.state, service);
+    let missing = fallback.as_ref().and_then(|spec| inputs.state.missing_secret(spec));
+    if let Some(used) = missing.filter(|_| rolls_back) {
+        let why = format!("{why}, and can't roll back: {} `{}` was removed", used.kind, used.name);
+        return vec![paused(service, status, &why)];
+    }
+    let refused = fallback.as_ref().and_then(|spec| validate::routes(inputs.state, spec).err());
+    if let Some(invalid) = refused.filter(|_| rolls_back) {
+        let why = format!("{why}, and can't roll back: {}", invalid.problem);
+        return vec![paused(service, status, &why)];
+    }
+    if let Some(refusal) =
+        fallback.as_ref().filter(|_| rolls_back).and_then(|spec| denial(inputs, spec))
+    {
+        return vec![paused(service, status, &format!("{why}, and can't roll back: {refusal}"))];
+    }
+    match &fallback {
+        Some(previous) if rolls_back => rolled_back(inputs, previous, why).unwrap_or_else(|err| {
+            vec![paused(service, status, &format!("{why}, and can't roll back: {err}"))]
+        }),
+        Some(_) | None => vec![paused(service, status, why)],
+    }
+}
+
+/// Why the service must not return to `previous` any more, and the way out.
+fn denial(inputs: &Inputs<'_>, previous: &ServiceSpec) -> Option<String> {
+    let service = inputs.service;
+    let number = service.history.last_completed().map_or(0, |version| version.number);
+    let spec = for_rollback(inputs.state, previous);
+    Later::new(inputs.state).rollback(service, &spec, number).err().map(|why| why.error.message)
+}
+
+fn paused(service: &Service, status: &UpdateStatus, why: &str) -> StoreAction {
+    let (state, message) = if status.state.is_rollback() {
+        (UpdateState::RollbackPaused, format!("{}; the rollback paused: {why}", status.message))
+    } else {
+        (UpdateState::Paused, format!("update paused: {why}"))
+    };
+    with_status(service, UpdateStatus { state, message, ..*status })
+}
+
+/// The service with an earlier spec, and with the addresses and ports that this spec needs.
+fn rolled_back(
+    inputs: &Inputs<'_>,
+    previous: &ServiceSpec,
+    why: &str,
+) -> Result<Vec<StoreAction>, AllocationError> {
+    let mut service = inputs.service.clone();
+    service.set_spec(for_rollback(inputs.state, previous), true, inputs.now.wall);
+    let mut actions = allocator::service::fill(inputs.state, &mut service)?;
+    service.previous_spec = None;
+    service.spec_version += 1;
+    let message = format!("update rolled back: {why}");
+    service.update_status = Some(UpdateStatus::rolling_back(inputs.now.wall, message));
+    actions.push(StoreAction::Update(Object::Service(Box::new(service))));
+    Ok(actions)
+}
+
+pub(super) fn with_status(service: &Service, status: UpdateStatus) -> StoreAction {
+    let mut service = service.clone();
+    service.update_status = Some(status);
+    StoreAction::Update(Object::Service(Box::new(service)))
+}

@@ -1,0 +1,118 @@
+//! How the names stand, in words for users.
+
+use super::names::{hosts, is_behind};
+use super::target::{own_addresses, settings, target};
+use shoal_model::dns_name::{
+    DnsName, NameState, NameView, Obstacle, RecordSettings, RecordsView, Target,
+};
+use shoal_model::entrance::Entrance;
+use shoal_store::State;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// All names with their records. `ttl_min` is the shortest life that the provider takes.
+pub fn view(state: &State, ttl_min: Duration) -> RecordsView {
+    let entrance = state.entrance().map(|stored| Entrance::clone(stored)).unwrap_or_default();
+    let mut settings = entrance.settings.records.clone();
+    settings.ttl = settings.ttl.max(ttl_min);
+    if !settings.is_enabled {
+        let addresses = BTreeSet::new();
+        return RecordsView { settings, addresses, warnings: Vec::new(), names: Vec::new() };
+    }
+    let target = target(state);
+    let mut all = hosts(state).open;
+    all.extend(state.dns_names().map(|stored| stored.name.clone()));
+    let name_view = |name: String| {
+        let unseen = DnsName::default();
+        let is_ignored = settings.ignores(&name);
+        let stored = state.dns_name_by_name(&name).filter(|_| !is_ignored).unwrap_or(&unseen);
+        let shown = if is_ignored { NameState::Ignored } else { state_of(state, stored, &target) };
+        NameView {
+            name,
+            state: shown,
+            published: stored.published.clone(),
+            note: note(stored, shown, &settings),
+            failure: stored.failure.clone(),
+        }
+    };
+    let names = all.into_iter().map(name_view).collect();
+    let warnings = warnings(state, &entrance, settings.ttl, &target);
+    RecordsView { settings, addresses: target.addresses, warnings, names }
+}
+
+/// How a name stands.
+pub fn state_of(state: &State, name: &DnsName, target: &Target) -> NameState {
+    let has_no_alias =
+        |end: &DnsName| !matches!(end.obstacle, Some(Obstacle::Alias(_) | Obstacle::NoZone));
+    // The leader may not have checked the proxies of the first route yet.
+    let is_early = !own_addresses(state).is_empty()
+        && state.entrance().is_some_and(|entrance| entrance.members.is_empty());
+    match &name.obstacle {
+        _ if name.failure.is_some() => NameState::Failing,
+        _ if name.unused_since.is_some() => NameState::Unused,
+        Some(Obstacle::NoZone) if !name.is_adopting => NameState::Outside,
+        _ if is_behind(name, target) => NameState::Pending,
+        Some(Obstacle::Alias(end)) if state.dns_name_by_name(end).is_some_and(has_no_alias) => {
+            NameState::Alias
+        }
+        Some(_) => NameState::Taken,
+        None if !name.published.is_empty() => NameState::Published,
+        None if is_early => NameState::Pending,
+        None => NameState::Waiting,
+    }
+}
+
+/// A sentence on what is wrong with the records of a route's host. It quotes nobody.
+pub fn problem(state: &State, host: &str) -> Option<String> {
+    let settings = settings(state)?;
+    let name = state.dns_name_by_name(host)?;
+    let shown = state_of(state, name, &target(state));
+    matches!(shown, NameState::Taken | NameState::Waiting | NameState::Failing)
+        .then(|| format!("`{host}` {}: see `shoal ingress dns ls`", note(name, shown, settings)))
+}
+
+fn note(name: &DnsName, shown: NameState, settings: &RecordSettings) -> String {
+    let obstacle = || name.obstacle.as_ref().map(Obstacle::to_string).unwrap_or_default();
+    match shown {
+        NameState::Pending | NameState::Published | NameState::Ignored => String::new(),
+        NameState::Taken | NameState::Alias | NameState::Outside => obstacle(),
+        NameState::Waiting => {
+            "has no records, as no node in service has a confirmed address".into()
+        }
+        NameState::Failing => "has DNS records that can't be read or changed".to_owned(),
+        NameState::Unused => {
+            let until = name.unused_since.unwrap_or_default().plus(settings.keep);
+            format!("has no route, and keeps its records until {}", until.format("%F %T UTC"))
+        }
+    }
+}
+
+fn warnings(state: &State, entrance: &Entrance, ttl: Duration, target: &Target) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if own_addresses(state).is_empty() {
+        warnings.push(
+            "no node has a confirmed address: run `shoal ingress address NODE ADDRESS` for each \
+             ingress node"
+                .to_owned(),
+        );
+    } else if target.addresses.is_empty() && !entrance.members.is_empty() {
+        warnings.push(
+            "no node with a confirmed address is in service, so the records stay as they are"
+                .to_owned(),
+        );
+    }
+    let unconfirmed = entrance.members.keys().filter(|id| !entrance.addresses.contains_key(*id));
+    warnings.extend(unconfirmed.filter(|_| !entrance.addresses.is_empty()).map(|id| {
+        let name = state.node_name(*id);
+        format!("node `{name}` is in no record until `shoal ingress address` confirms its address")
+    }));
+    if ttl >= entrance.settings.leave_timeout {
+        warnings.push(format!(
+            "records live for {} s, but a node that leaves waits at most {} s for them: raise that \
+             with `shoal ingress update --leave-timeout`",
+            ttl.as_secs(),
+            entrance.settings.leave_timeout.as_secs()
+        ));
+    }
+    warnings
+}

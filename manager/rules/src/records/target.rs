@@ -1,0 +1,176 @@
+//! The addresses that the names should have.
+
+use shoal_model::NodeId;
+use shoal_model::dns_name::{RecordSettings, Target};
+use shoal_model::dns_record::{Record, RecordData};
+use shoal_model::entrance::{Entrance, Standing};
+use shoal_model::floating::FloatingAddress;
+use shoal_store::State;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// The settings of the records, if they are enabled.
+pub fn settings(state: &State) -> Option<&RecordSettings> {
+    Some(&state.entrance()?.settings.records).filter(|settings| settings.is_enabled)
+}
+
+/// The records that each name should have now.
+pub fn target(state: &State) -> Target {
+    let Some(entrance) = state.entrance() else { return Target::default() };
+    let is_named = |address| state.dns_names().any(|name| name.published.contains(&address));
+    target_of(entrance, is_named)
+}
+
+/// A floating address moves faster than records expire, so it takes the place of the nodes' addresses of its family.
+/// `is_named` says whether records have an address already.
+fn target_of(entrance: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Target {
+    let mut target = target_of_nodes(entrance);
+    let floating = entrance.floating.iter().filter(|(address, floating)| {
+        entrance.settings.records.uses_floating
+            && !is_behind_nat(entrance, **address)
+            && is_reliable(entrance, floating)
+            && (floating.is_settled || is_named(**address))
+    });
+    let floating = Vec::from_iter(floating.map(|(address, _)| *address));
+    for address in &floating {
+        target.addresses.retain(|other| other.is_ipv4() != address.is_ipv4());
+        target.keeps_ipv4 &= !address.is_ipv4();
+    }
+    target.addresses.extend(floating);
+    target
+}
+
+/// An address that is on its way to another node stays in the records. One that is stuck yields to the nodes' own.
+fn is_reliable(entrance: &Entrance, floating: &FloatingAddress) -> bool {
+    let holder = floating.holder.and_then(|id| entrance.members.get(&id));
+    let has_failed = holder.is_some_and(|member| member.standing == Standing::Failed);
+    let is_stuck = floating.problem.is_some() && (has_failed || !floating.is_settled);
+    !floating.is_removed && !is_stuck
+}
+
+/// Whether the address is private, while visitors are known to come to a public one.
+fn is_behind_nat(entrance: &Entrance, address: IpAddr) -> bool {
+    let is_private = |address: &IpAddr| match address {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
+    };
+    is_private(&address) && !entrance.addresses.values().flatten().all(is_private)
+}
+
+/// Each family has the fittest nodes with such an address. The two differ when none of them is left. Many visitors have
+/// only IPv4, and would remember a missing `A` record long after its node is back, so those records stay. A dead `AAAA`
+/// record would make visitors wait who could have used IPv4, so it goes.
+fn target_of_nodes(entrance: &Entrance) -> Target {
+    let ipv4_of = |id: NodeId| entrance.addresses_of(id).find(IpAddr::is_ipv4);
+    let ipv6_of = |id: NodeId| entrance.addresses_of(id).find(IpAddr::is_ipv6);
+    let stays = |id: NodeId| {
+        entrance.members.get(&id).is_some_and(|member| member.standing < Standing::Leaving)
+    };
+    let ipv4_nodes = entrance.in_service_among(|id| ipv4_of(id).is_some());
+    let ipv4_stays = ipv4_nodes.iter().any(|id| stays(*id));
+    let ipv6_nodes =
+        entrance.in_service_among(|id| ipv6_of(id).is_some() && (stays(id) || !ipv4_stays));
+    let has_ipv4 = entrance.members.keys().any(|id| ipv4_of(*id).is_some());
+    let keeps_ipv4 = has_ipv4 && ipv4_nodes.is_empty();
+    let ipv4 = ipv4_nodes.into_iter().filter_map(ipv4_of);
+    let ipv6 = ipv6_nodes.into_iter().filter_map(ipv6_of);
+    Target { addresses: ipv4.chain(ipv6).collect(), keeps_ipv4, ttl: entrance.settings.records.ttl }
+}
+
+/// All addresses at which visitors may reach this cluster, in service or not.
+pub fn own_addresses(state: &State) -> BTreeSet<IpAddr> {
+    let Some(entrance) = state.entrance() else { return BTreeSet::new() };
+    entrance.addresses.values().flatten().chain(entrance.floating.keys()).copied().collect()
+}
+
+/// Whether the records of a wildcard send visitors to this cluster and nowhere else.
+pub fn leads_here(state: &State, wildcard: &str, records: &[Record]) -> bool {
+    let own = own_addresses(state);
+    let claimed = state.dns_name_by_name(wildcard).map(|stored| &stored.claimed);
+    records.iter().all(|record| match &record.data {
+        RecordData::Address(address) => {
+            own.contains(address) || claimed.is_some_and(|claimed| claimed.contains(address))
+        }
+        RecordData::Alias(end) => state
+            .dns_name_by_name(end)
+            .is_some_and(|end| !end.published.is_empty() && end.obstacle.is_none()),
+        RecordData::Text(_) => true,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Standing::{Drained, Failed, Leaving, Serving};
+    use shoal_model::Timestamp;
+    use shoal_model::entrance::Member;
+    use shoal_model::floating::{FloatingProblem, Mover};
+
+    fn check(nodes: &[(Standing, &str)], expected: &str) {
+        assert_eq!(shown(&entrance_of(nodes), false), expected, "{nodes:?}");
+    }
+
+    /// Each node is a standing and its addresses.
+    fn entrance_of(nodes: &[(Standing, &str)]) -> Entrance {
+        let mut entrance = Entrance::default();
+        for (number, (standing, addresses)) in (1..).zip(nodes) {
+            let id = NodeId::from_bits(number);
+            let member = Member {
+                standing: *standing,
+                since: Timestamp(0),
+                fault: None,
+                steady_at: Timestamp(0),
+                failures: 0,
+                failed_at: Timestamp(0),
+                is_balanced: false,
+            };
+            entrance.members.insert(id, member);
+            let addresses = addresses.split_whitespace().map(|text| text.parse().unwrap());
+            entrance.addresses.insert(id, addresses.collect());
+        }
+        entrance
+    }
+
+    /// `kept` stands for [`Target::keeps_ipv4`].
+    fn shown(entrance: &Entrance, is_named: bool) -> String {
+        let target = target_of(entrance, |_| is_named);
+        let mut words = Vec::from_iter(target.keeps_ipv4.then(|| "kept".to_owned()));
+        words.extend(target.addresses.iter().map(IpAddr::to_string));
+        words.join(" ")
+    }
+
+    #[test]
+    fn a_floating_address_replaces_its_family_while_it_works() {
+        let with = |address: &str, is_settled, problem| {
+            let mut entrance = entrance_of(&[(Serving, "1.0.0.1 1::1")]);
+            let new = FloatingAddress::new(Mover::Link { interface: None });
+            let floating = FloatingAddress { is_settled, problem, ..new };
+            entrance.floating.insert(address.parse().unwrap(), floating);
+            entrance
+        };
+        assert_eq!(shown(&with("1.0.0.9", true, None), false), "1.0.0.9 1::1");
+        assert_eq!(shown(&with("1.0.0.9", false, None), true), "1.0.0.9 1::1", "it moves");
+        assert_eq!(shown(&with("1.0.0.9", false, None), false), "1.0.0.1 1::1", "it is new");
+        let stuck = with("1.0.0.9", false, Some(FloatingProblem::NoNode));
+        assert_eq!(shown(&stuck, true), "1.0.0.1 1::1");
+        assert_eq!(shown(&with("10.0.0.9", true, None), true), "1.0.0.1 1::1");
+    }
+
+    #[test]
+    fn only_confirmed_addresses_of_the_fittest_nodes_are_named() {
+        check(&[(Serving, "1.0.0.1 1::1"), (Serving, "1.0.0.2")], "1.0.0.1 1.0.0.2 1::1");
+        check(&[(Serving, "1.0.0.1 1::1"), (Failed, "1.0.0.2 1::2")], "1.0.0.1 1::1");
+        check(&[(Serving, ""), (Drained, "1.0.0.2")], "1.0.0.2");
+        check(&[(Leaving, "1.0.0.1 1::1")], "1.0.0.1 1::1");
+        check(&[(Serving, ""), (Failed, "1.0.0.2")], "kept");
+    }
+
+    #[test]
+    fn the_last_ipv4_address_stays_and_the_last_ipv6_address_goes() {
+        check(&[(Serving, "1::1"), (Failed, "1.0.0.2")], "kept 1::1");
+        check(&[(Serving, "1::1"), (Leaving, "1.0.0.2")], "1.0.0.2 1::1");
+        check(&[(Serving, "1.0.0.1"), (Failed, "1.0.0.2 1::2")], "1.0.0.1");
+        check(&[(Serving, "1.0.0.1"), (Leaving, "1.0.0.2 1::2")], "1.0.0.1");
+        check(&[(Serving, "1.0.0.1"), (Drained, "1.0.0.2 1::2")], "1.0.0.1 1::2");
+    }
+}

@@ -1,0 +1,96 @@
+//! Questions about one task that several parts of the manager ask: whether it serves, and whether it may stay on its node.
+
+use super::Moment;
+use shoal_model::command::StoreAction;
+use shoal_model::spec::{Mount, MountKind, OnPartition, Placement};
+use shoal_model::{
+    Availability, Node, NodeId, NodeState, Task, TaskState, TaskStatus, Timestamp, fence,
+};
+use shoal_scheduler::{constraint, platform_matches};
+use shoal_store::{State, holds_node};
+use std::time::Duration;
+
+/// The task runs and serves. A running task that is not ready yet is still starting; a task last seen on a node that is
+/// down is not known to be running.
+pub fn serves(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    task.status.state == TaskState::Running
+        && task.status.ready
+        && task.one_off.is_none()
+        && node.is_none_or(|node| node.status.state != NodeState::Down)
+}
+
+/// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
+pub fn in_rotation(state: &State, task: &Task) -> bool {
+    served_at_last_report(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
+}
+
+/// Whether `task` was serving at its node's last report, whatever has happened to the node since.
+pub fn served_at_last_report(task: &Task) -> bool {
+    task.desired == TaskState::Running
+        && task.status.state == TaskState::Running
+        && task.status.ready
+        && task.one_off.is_none()
+}
+
+/// Whether the node is gone, or has been silent long enough that its tasks are replaced.
+pub fn is_lost(state: &State, node_id: NodeId) -> bool {
+    state.node(node_id).is_none_or(|node| node.status.state == NodeState::Down)
+}
+
+/// Whether the availability, the platform and the labels of `node` allow tasks with this placement to stay.
+pub fn placement_admits(node: &Node, placement: &Placement) -> bool {
+    node.spec.availability != Availability::Drain
+        && platform_matches(&placement.platforms, node)
+        && constraint::parse(&placement.constraints)
+            .is_ok_and(|all| all.iter().all(|constraint| constraint.matches(node)))
+}
+
+/// Whether the replacement of `task` may start now, although the task may still be stopping on `node`.
+///
+/// A task that is fenced, does a job, or writes to files that could be on shared storage must have exited first. It is
+/// replaced when its node reports that, or is down.
+pub(crate) fn is_released(node: &Node, task: &Task) -> bool {
+    let has_data = |mount: &Mount| match &mount.kind {
+        MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
+        MountKind::Bind { .. } => !mount.read_only,
+        MountKind::Tmpfs { .. } => false,
+    };
+    node.is_shutting_down()
+        && task.on_partition == OnPartition::Keep
+        && !task.of_job
+        && !task.spec.container.mounts.iter().any(has_data)
+}
+
+/// A node that is shutting down counts as down for the tasks that need not wait for that.
+pub fn is_on_down_node(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
+}
+
+/// The longest fence timeout that a node may be going by. A jump of the clock does not end the time in which a former,
+/// longer one still counts.
+pub fn longest_fence_timeout(state: &State, now: Moment) -> Duration {
+    let Some(cluster) = state.cluster() else { return fence::TIMEOUT_DEFAULT };
+    let longest_ever = cluster.longest_fence_timeout(Timestamp(i64::MIN));
+    match now.since_jump {
+        // The store keeps a former timeout for at most twice its length and the margin.
+        Some(steady) if steady < longest_ever * 2 + fence::MARGIN => longest_ever,
+        Some(_) | None => cluster.longest_fence_timeout(now.wall),
+    }
+}
+
+/// Marks a task as orphaned, without waiting for its node's report.
+pub fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
+    let status = TaskStatus {
+        state: TaskState::Orphaned,
+        at: now,
+        message: reason.to_owned(),
+        ready: false,
+        ..task.status.clone()
+    };
+    [
+        StoreAction::SetTaskStatus { task_id: task.id, status: Box::new(status) },
+        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
+    ]
+}

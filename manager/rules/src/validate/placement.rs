@@ -1,0 +1,70 @@
+//! Affinities and rebalancing.
+
+use super::{Invalid, duration, ensure, names};
+use shoal_model::placement::{AFFINITIES_MAX, Affinity, AffinityKind};
+use shoal_model::{ServiceMode, ServiceSpec};
+use shoal_scheduler::constraint::Key;
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+const NEAR: &str = "Labels.shoal.near";
+
+pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
+    let after_ns = spec.rebalance_after_ms.unwrap_or(0).saturating_mul(1_000_000);
+    duration("Labels.shoal.rebalance-after", after_ns)?;
+    if let Some(why) = spec.why_immovable().filter(|_| spec.auto_rebalance) {
+        let problem =
+            format!("the tasks of this service are never moved: {why}; use `--rebalance off`");
+        return Err(Invalid::new("Labels.shoal.rebalance", problem));
+    }
+    ensure(spec.affinities.len() <= AFFINITIES_MAX, NEAR, || {
+        format!("near and apart together may name at most {AFFINITIES_MAX} services")
+    })?;
+    let mut seen = BTreeSet::new();
+    for affinity in &spec.affinities {
+        let is_near = affinity.kind == AffinityKind::Near;
+        let field = if is_near { NEAR } else { "Labels.shoal.apart" };
+        let other = &affinity.service;
+        ensure(spec.mode != ServiceMode::Global, field, || {
+            "a global service has a task on every node: use `--constraint`".to_owned()
+        })?;
+        names::service_name(other).map_err(|err| Invalid::new(field, err.problem))?;
+        if let Some(label) = &affinity.label {
+            ensure(Key::parse(&format!("node.labels.{label}")).is_some(), field, || {
+                format!(
+                    "`{}` is not the name of a node label, such as `zone`",
+                    label.escape_debug()
+                )
+            })?;
+        }
+        ensure(!is_near || *other != spec.name, field, || {
+            "a service can't be near itself: use `--constraint`".to_owned()
+        })?;
+        ensure(seen.insert((other, &affinity.label)), field, || {
+            format!("`{affinity}`: service `{other}` is named twice for the same kind of place")
+        })?;
+    }
+    Ok(())
+}
+
+/// Checks that the rules of `--near` form no circle, in which each service would wait for the next one's first task.
+pub(crate) fn near_rules(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
+    let is_near_rule =
+        |affinity: &&Affinity| affinity.kind == AffinityKind::Near && !affinity.is_preference;
+    let mut open = vec![spec];
+    let mut seen = BTreeSet::new();
+    while let Some(next) = open.pop() {
+        for rule in next.affinities.iter().filter(is_near_rule) {
+            ensure(rule.service != spec.name, NEAR, || {
+                format!(
+                    "`{}` has `{rule}`, so neither service could start first: add `,prefer` to one rule",
+                    next.name
+                )
+            })?;
+            let other =
+                state.service_by_name(&rule.service).filter(|service| seen.insert(service.id));
+            open.extend(other.map(|service| &service.spec));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! The commands of backups that a deployer has set. Pure.
+//!
+//! They are stored with the volume, and so outlast the spec for which they were allowed. They must not run in a task to which an
+//! admin has since given more than a deployer may have, unless the spec of that task's service has them too.
+
+use crate::access::{Later, is_confined};
+use shoal_model::Volume;
+use shoal_model::volume::{VolumePolicy, declaration};
+use shoal_store::State;
+
+/// When a command runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Hook {
+    Before,
+    After,
+    Verify,
+}
+
+/// A command that may not run.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "a deployer has set its command `{flag}`, and service `{service}` now has more rights than a deployer: as an admin, read \
+     the commands with `shoal volume inspect --cluster {volume}`, and declare them in `x-backup`, or remove them all and set them again"
+)]
+pub struct HeldCommand {
+    flag: &'static str,
+    service: String,
+    volume: String,
+}
+
+impl Hook {
+    const ALL: [Self; 3] = [Self::Before, Self::After, Self::Verify];
+
+    fn command(self, policy: &VolumePolicy) -> Option<&str> {
+        let backup = policy.backup.as_ref()?;
+        match self {
+            Self::Before => backup.before.as_deref(),
+            Self::After => backup.after.as_deref(),
+            Self::Verify => backup.verify.as_deref(),
+        }
+    }
+
+    const fn flag(self) -> &'static str {
+        match self {
+            Self::Before => "--before",
+            Self::After => "--after",
+            Self::Verify => "--verify",
+        }
+    }
+}
+
+/// Whether a command of `policy` may be a deployer's, once that is the volume's policy.
+pub(super) fn has_deployers(volume: &Volume, policy: &VolumePolicy, is_by_deployer: bool) -> bool {
+    let mut set = Hook::ALL.into_iter().filter(|hook| hook.command(policy).is_some());
+    set.any(|hook| {
+        let is_kept = hook.command(policy) == hook.command(&volume.policy);
+        if is_kept { volume.status.has_deployers_commands } else { is_by_deployer }
+    })
+}
+
+/// Whether a deployer may have written what the services of the volume's stack declare.
+pub fn is_declared_by_deployer(state: &State, volume: &Volume) -> bool {
+    let mut services = volume.stack().into_iter().flat_map(|stack| state.services_of_stack(stack));
+    let later = Later::new(state);
+    services
+        .any(|service| !service.spec.volumes.is_empty() && later.has_deployers_settings(service))
+}
+
+/// Checks that the commands around a backup may run.
+pub fn check_backup(state: &State, volume: &Volume) -> Result<(), HeldCommand> {
+    check(state, volume, Hook::Before).and_then(|()| check(state, volume, Hook::After))
+}
+
+/// Checks that the command may run in each task that mounts the volume, or is going to.
+pub(crate) fn check(state: &State, volume: &Volume, hook: Hook) -> Result<(), HeldCommand> {
+    let command = hook.command(&volume.policy);
+    if command.is_none() || !volume.status.has_deployers_commands {
+        return Ok(());
+    }
+    let claimants = state.volume_claimants(volume).into_iter().map(|(_, task)| task);
+    for task in claimants.chain(state.volume_tasks(volume.id).map(|task| &**task)) {
+        let declared = state.service(task.service_id).and_then(|service| {
+            hook.command(declaration(&service.spec.volumes, service, task, &volume.name)?)
+        });
+        if declared != command && !volume.stack().is_some_and(|own| is_confined(state, own, task)) {
+            let (service, volume) = (task.service_name.clone(), volume.name.clone());
+            return Err(HeldCommand { flag: hook.flag(), service, volume });
+        }
+    }
+    Ok(())
+}

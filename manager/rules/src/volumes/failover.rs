@@ -1,0 +1,347 @@
+//! What a failover would do, and whether the leader may make it by itself.
+//!
+//! The loop, the conditions, `node what-if` and the status "armed" that users see all call the same function, so they
+//! can't disagree.
+
+use super::changes::{backup_as_of, operation};
+use super::placement::{UnfitNode, check_storage, check_tasks, mates, summary};
+use super::{group, stamps};
+use shoal_model::cluster::Heartbeats;
+use shoal_model::error::{ReportedError, escaped};
+use shoal_model::spec::OnPartition;
+use shoal_model::volume::{Operation, Source};
+use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, fence};
+use shoal_store::State;
+use std::time::Duration;
+
+/// A failover of a volume, with all those that its tasks need on the same node.
+#[derive(Debug)]
+pub struct Failover<'a> {
+    pub target: NodeId,
+    pub parts: Vec<Part<'a>>,
+    /// What is wrong with it, in words for the user. Only `--force` makes a failover that has any of these.
+    pub(crate) flaws: Vec<NoFailover>,
+}
+
+/// What one volume gets in a [`Failover`].
+#[derive(Debug)]
+pub struct Part<'a> {
+    pub volume: &'a Volume,
+    source: Source,
+    /// The snapshot that its group has in common.
+    snapshot: Option<u128>,
+    /// The time of the copy, if it gets one.
+    as_of: Option<Timestamp>,
+}
+
+/// Why a volume can't fail over, or would not do so by itself.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoFailover {
+    #[error("it does not ask for that")]
+    NotAsked,
+    #[error("its node was removed, perhaps while it ran")]
+    HolderRemoved,
+    #[error("no service has a task that needs it")]
+    NoTask,
+    #[error("the fence alone takes {wait:?}, so raise `--failover-within`")]
+    FenceTooSlow { wait: Duration },
+    #[error(
+        "without its node `{holder}` the managers have no quorum, so have three managers or move it to a worker"
+    )]
+    NoQuorum { holder: String },
+    #[error("it has no whole copy")]
+    NoWholeCopy,
+    #[error("{reasons}")]
+    NoUsableCopy { reasons: String },
+    #[error(transparent)]
+    Node(#[from] UnfitNode),
+    #[error("volume `{name}` is on node `{node}`")]
+    MateElsewhere { name: String, node: String },
+    #[error("volume `{name}` has no whole copy on node `{node}`")]
+    NoCopyOnNode { name: String, node: String },
+    #[error(
+        "volume `{name}` has no copies (add them with `shoal volume update {name} --copies 1`, or use \
+         `--apart` there if the task can start with it empty)"
+    )]
+    NoCopies { name: String },
+    #[error("the copies of `{one}` and `{other}` on node `{node}` are not of one instant")]
+    DifferentInstants { one: String, other: String, node: String },
+    #[error("an operation on volume `{name}` is under way")]
+    Busy { name: String },
+    #[error("volume `{name}` lacks `--failover-within`")]
+    MateDoesNotAsk { name: String },
+    #[error(
+        "`{task}` mounts volume `{name}` and is not fenced, so give its service `--on-partition stop`"
+    )]
+    NotFenced { task: String, name: String },
+    #[error("node `{holder}` has not confirmed that it fences the tasks of `{name}`")]
+    NotArmed { holder: String, name: String },
+    #[error(
+        "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
+    )]
+    CopyTooOld { name: String },
+    #[error("the copy of `{name}` on node `{node}` is damaged")]
+    CopyDamaged { name: String, node: String },
+    #[error("its task binds {path}, so create that path on node `{node}`")]
+    MissingBind { path: String, node: String },
+    #[error("its node has lost the data but still answers, so use `shoal volume failover`")]
+    DataMissing,
+}
+
+impl Failover<'_> {
+    /// The operation that carries one of the parts out.
+    pub fn operation(&self, part: &Part<'_>, id: OperationId, now: Timestamp) -> Operation {
+        Operation {
+            snapshot: part.snapshot,
+            ..operation(id, part.source.clone(), self.target, now)
+        }
+    }
+
+    /// The first volume that would go on with a damaged copy.
+    pub fn damaged(&self) -> Option<&Volume> {
+        let copied = self.parts.iter().filter(|part| part.source == Source::Copy);
+        copied
+            .map(|part| part.volume)
+            .find(|volume| volume.status.damaged_copies.contains(&self.target))
+    }
+
+    /// The time of its oldest copy.
+    pub(crate) fn as_of(&self) -> Option<Timestamp> {
+        self.parts.iter().filter_map(|part| part.as_of).min()
+    }
+}
+
+/// The whole copies in which no damage has been found, each with its node and time. Only these count as protection.
+pub fn sound_copies(volume: &Volume) -> impl Iterator<Item = (NodeId, Timestamp)> {
+    volume.whole_copies().filter(|(id, _)| !volume.status.damaged_copies.contains(id))
+}
+
+/// What a person can do instead of a failover to a damaged copy.
+pub fn way_around_damage(state: &State, volume: &Volume) -> String {
+    match sound_copies(volume).max_by_key(|(_, as_of)| *as_of) {
+        Some((id, _)) => format!("node `{}` has a sound copy", state.node_name(id)),
+        None if backup_as_of(state, volume).is_some() => {
+            "`shoal volume restore` takes a backup instead".to_owned()
+        }
+        None => format!("only node `{}` has sound data", state.node_name(volume.node_id)),
+    }
+}
+
+/// The failover of `volume` to `node`. `is_holder_lost`: none of the data can come from the holder.
+pub fn plan<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    node: &Node,
+    is_holder_lost: bool,
+) -> Failover<'a> {
+    let mut failover = Failover { target: node.id, parts: Vec::new(), flaws: Vec::new() };
+    for member in [volume].into_iter().chain(mates(state, volume)) {
+        let is_alone = group::others(state, member).is_empty();
+        if member.node_id == node.id && is_alone {
+            continue;
+        }
+        let can_move = !is_holder_lost && is_alone && member.id != volume.id;
+        match part(state, member, (volume.node_id, node), can_move) {
+            Ok(part) => failover.parts.push(part),
+            Err(flaw) => failover.flaws.push(flaw),
+        }
+    }
+    failover
+}
+
+fn part<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    (holder, node): (NodeId, &Node),
+    can_move: bool,
+) -> Result<Part<'a>, NoFailover> {
+    let name = &volume.name;
+    if volume.node_id != holder {
+        return Err(NoFailover::MateElsewhere {
+            name: name.clone(),
+            node: state.node_name(volume.node_id),
+        });
+    }
+    check_storage(state, volume, node)?;
+    let copy = volume.whole_copy_on(node.id).filter(|_| !can_move);
+    let source = match copy {
+        Some(_) => Source::Copy,
+        None if can_move => Source::Holder,
+        None if volume.policy.copies.is_some() => {
+            return Err(NoFailover::NoCopyOnNode { name: name.clone(), node: node.display_name() });
+        }
+        None if volume.policy.apart => Source::Empty,
+        None => return Err(lacks_copies(volume)),
+    };
+    let instant = instant(state, volume, node.id).filter(|_| source == Source::Copy);
+    let as_of = instant.map(|(_, as_of)| as_of).or(copy.and_then(|copy| copy.as_of));
+    Ok(Part { volume, source, snapshot: instant.map(|(snapshot, _)| snapshot), as_of })
+}
+
+/// Says that a volume without copies is in the way of those beside it, and what helps.
+pub fn lacks_copies(volume: &Volume) -> NoFailover {
+    let name = &volume.name;
+    NoFailover::NoCopies { name: name.clone() }
+}
+
+/// The newest snapshot that the node has of every volume in this one's group, and its time. `None` also for a volume that
+/// is alone.
+///
+/// A holder sends the volumes of a group one after the other, so this is the newest snapshot of the last of them.
+pub fn instant(state: &State, volume: &Volume, node_id: NodeId) -> Option<(u128, Timestamp)> {
+    let others = Some(group::others(state, volume)).filter(|others| !others.is_empty())?;
+    let copies = others.into_iter().chain([volume]).map(|member| member.whole_copy_on(node_id));
+    let copies = copies.collect::<Option<Vec<_>>>()?;
+    let newest = copies.iter().filter_map(|copy| Some((copy.as_of?, *copy.snapshots.first()?)));
+    let is_common = |id: &u128| copies.iter().all(|copy| copy.snapshots.contains(id));
+    let (_, snapshot) = newest.clone().filter(|(_, id)| is_common(id)).max()?;
+    let (as_of, _) = newest.filter(|(_, id)| *id == snapshot).min()?;
+    Some((snapshot, as_of))
+}
+
+/// Checks that the failover leaves no volume behind, and takes each group at one instant.
+pub fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), NoFailover> {
+    if let Some(flaw) = failover.flaws.first() {
+        return Err(flaw.clone());
+    }
+    for part in failover.parts.iter().filter(|part| part.snapshot.is_none()) {
+        if let Some(other) = group::others(state, part.volume).first() {
+            return Err(NoFailover::DifferentInstants {
+                one: part.volume.name.clone(),
+                other: other.name.clone(),
+                node: state.node_name(failover.target),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// The failover that the leader makes by itself once the holder is lost and the fence has run out, or why there is none.
+/// While the holder is up, this supposes that it is lost now.
+pub fn automatic<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    now: Timestamp,
+) -> Result<Failover<'a>, NoFailover> {
+    let within = volume.failover_within().ok_or(NoFailover::NotAsked)?;
+    let holder = state.node(volume.node_id).ok_or(NoFailover::HolderRemoved)?;
+    let wait = fence_wait(state, volume)?;
+    if within <= wait {
+        return Err(NoFailover::FenceTooSlow { wait });
+    }
+    let mut due = now;
+    if !holder.is_down() {
+        if volume.status.is_data_missing {
+            return Err(NoFailover::DataMissing);
+        }
+        check_quorum(state, holder)?;
+        due = now.plus(wait);
+    }
+    let mut usable = Vec::new();
+    let mut reasons = Vec::new();
+    for (node_id, _) in volume.whole_copies() {
+        match unattended(state, volume, node_id, due) {
+            Ok(failover) => usable.push(failover),
+            Err(reason) if reasons.contains(&reason) => {}
+            Err(reason) => reasons.push(reason),
+        }
+    }
+    let best = usable.into_iter().max_by_key(|failover| (failover.as_of(), failover.target));
+    best.ok_or_else(|| {
+        if reasons.is_empty() {
+            NoFailover::NoWholeCopy
+        } else {
+            NoFailover::NoUsableCopy { reasons: summary(reasons.into_iter()) }
+        }
+    })
+}
+
+/// The volume as users are shown it: with the verdict of [`automatic`], and with what the disks say against its record.
+pub fn with_verdict(state: &State, volume: &Volume, now: Timestamp) -> Volume {
+    let mut shown = volume.clone();
+    shown.status.failover_verdict = volume
+        .failover_within()
+        .map(|_| automatic(state, volume, now).map(drop).map_err(|err| ReportedError::of(&err)));
+    if let Some(warning) =
+        stamps::warning(state, volume).filter(|_| volume.status.operation.is_none())
+    {
+        shown.status.problem = Some(format!("{}: {}", warning.reason, warning.fix));
+    }
+    shown
+}
+
+/// The failover to this node, if it needs nobody's consent at the time `due`.
+fn unattended<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    node_id: NodeId,
+    due: Timestamp,
+) -> Result<Failover<'a>, NoFailover> {
+    let silent = || UnfitNode::Silent { node: state.node_name(node_id) };
+    let node = state.ready_node(node_id).ok_or_else(silent)?;
+    let failover = plan(state, volume, node, true);
+    check_whole(state, &failover)?;
+    if let Some(damaged) = failover.damaged() {
+        return Err(NoFailover::CopyDamaged {
+            name: damaged.name.clone(),
+            node: node.display_name(),
+        });
+    }
+    for part in &failover.parts {
+        check_part(state, part, due)?;
+        check_tasks(state, part.volume, node)?;
+        if let Some((_, path)) =
+            part.volume.status.missing_binds.iter().find(|(id, _)| *id == node_id)
+        {
+            return Err(NoFailover::MissingBind { path: escaped(path), node: node.display_name() });
+        }
+    }
+    Ok(failover)
+}
+
+fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), NoFailover> {
+    let volume = part.volume;
+    let name = &part.volume.name;
+    if volume.status.operation.is_some() {
+        return Err(NoFailover::Busy { name: name.clone() });
+    }
+    let Some(within) = volume.failover_within() else {
+        if !volume.policy.apart {
+            return Err(NoFailover::MateDoesNotAsk { name: name.clone() });
+        }
+        let mut tasks = state.volume_tasks(volume.id);
+        return match tasks.find(|task| task.on_partition != OnPartition::Stop) {
+            Some(task) => Err(NoFailover::NotFenced { task: task.name(), name: name.clone() }),
+            None => Ok(()),
+        };
+    };
+    if !volume.status.is_failover_armed {
+        let holder = state.node_name(volume.node_id);
+        return Err(NoFailover::NotArmed { holder, name: name.clone() });
+    }
+    if part.as_of.is_none_or(|as_of| due.since(as_of) > within) {
+        return Err(NoFailover::CopyTooOld { name: name.clone() });
+    }
+    Ok(())
+}
+
+/// The time from the loss of the holder until the leader may fail over. The copies age meanwhile.
+fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, NoFailover> {
+    let Heartbeats { fence_timeout, down_limit, .. } = state.heartbeats();
+    // See `DownNodes`: the time by which the slowdown stretches the down limit does not count towards the fence.
+    let fence = fence_timeout + fence::MARGIN + (down_limit - down_limit / state.slowdown());
+    let waits = state.volume_claimants(volume).into_iter().map(|(service, _)| {
+        service.spec.down_limit_ms.map_or(fence, |limit| fence.max(Duration::from_millis(limit)))
+    });
+    waits.max().ok_or(NoFailover::NoTask)
+}
+
+/// Only a leader fails over, and there is none without a majority of the managers.
+fn check_quorum(state: &State, holder: &Node) -> Result<(), NoFailover> {
+    let managers = state.nodes_in_raft().count();
+    let left = state.nodes_in_raft().filter(|node| node.id != holder.id && !node.is_down()).count();
+    if holder.manager.is_none() || left > managers / 2 {
+        return Ok(());
+    }
+    Err(NoFailover::NoQuorum { holder: holder.display_name() })
+}

@@ -1,0 +1,36 @@
+//! The rules about volumes, which the leader's loop and the control API share.
+//!
+//! * `changes`: the changes of a volume that both of those make.
+//! * `commands`: where the commands that a deployer has given to backups may run.
+//! * `group`: which volumes are useful only as of one instant.
+//! * `failover`: what a failover would do, and whether the leader may make it.
+//! * `protection`: what the specs of services do to a volume's settings.
+//! * `writers`, `nested`: second writers, and an image's anonymous volumes inside named ones.
+//! * `review`: the warnings of these three about a new spec.
+//! * `namesakes`: the volumes that two stacks would share because their names nest.
+//! * `placement`: which nodes can have a volume.
+//! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
+//! * `rehearsal`: what a rehearsal consists of, and which node does it.
+//! * `stamps`: where the disks know more than the records.
+//! * `stranded`: what it means for data that its node is down.
+//! * `orders`: what a node is told.
+
+pub mod changes;
+mod choice;
+pub mod commands;
+pub mod failover;
+pub mod group;
+pub(crate) mod namesakes;
+pub mod nested;
+pub mod orders;
+pub mod placement;
+pub mod protection;
+pub mod rehearsal;
+pub mod restore;
+pub mod restore_target;
+pub mod review;
+pub mod stamps;
+pub mod stranded;
+#[cfg(test)]
+mod tests;
+pub mod writers;

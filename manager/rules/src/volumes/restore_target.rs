@@ -1,0 +1,95 @@
+//! The node that a restore goes to, and what it leaves behind on another. Pure.
+
+use super::placement::{UnfitNode, check_storage, check_tasks, mates, rank, summary};
+use super::restore::{Part, Plan};
+use shoal_model::volume::programs::check_programs;
+use shoal_model::{Availability, Node, NodeId, Volume};
+use shoal_store::{State, check_properties};
+use std::cmp::Reverse;
+
+/// No node can take the volumes of a plan.
+#[derive(Debug, thiserror::Error)]
+#[error("no node can take it: {reasons}")]
+pub struct NoNode {
+    reasons: String,
+}
+
+/// The node for all volumes of the plan. They stay on a holder that has their data.
+///
+/// Whether tasks can run there is only a preference, because in a disaster labels may be missing and nodes paused.
+pub fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, NoNode> {
+    let members = plan.parts.iter().map(|part| part.member);
+    let held =
+        members.clone().filter(|member| !member.is_lost(state)).find_map(|member| member.volume);
+    if let Some(volume) = held {
+        return Ok(volume.node_id);
+    }
+    let volumes: Vec<&Volume> = members.filter_map(|member| member.volume).collect();
+    let mut others: Vec<&Volume> =
+        plan.left_out.iter().filter_map(|member| member.volume).collect();
+    others.extend(volumes.iter().flat_map(|volume| mates(state, volume)));
+    others.retain(|other| volumes.iter().all(|volume| volume.id != other.id));
+    let check = |node: &Node| plan.parts.iter().try_for_each(|part| check_part(state, part, node));
+    let ready: Vec<&Node> = state.nodes().filter_map(|node| state.ready_node(node.id)).collect();
+    let best = ready.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
+        let company = others.iter().filter(|other| destination(other) == node.id).count();
+        let is_drained = node.spec.availability == Availability::Drain;
+        // Constraints may ask for the host name, which a new machine has taken over from a lost one.
+        let hostname = node.description.as_ref().map(|description| &description.hostname);
+        let is_successor = plan.parts.iter().any(|part| Some(&part.backup.host) == hostname);
+        let runs_tasks = volumes.iter().all(|volume| check_tasks(state, volume, node).is_ok());
+        let mut claimants = volumes.iter().flat_map(|volume| state.volume_claimants(volume));
+        let is_allowed = claimants.all(|(_, task)| check_properties(task, node).is_ok());
+        let fit =
+            (company, !is_drained, is_allowed, is_successor, runs_tasks && node.takes_tasks());
+        (Reverse(fit), rank(state, &others, node))
+    });
+    best.map(|node| node.id).ok_or_else(|| NoNode {
+        reasons: summary(ready.iter().filter_map(|node| check(node).err())),
+    })
+}
+
+fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), UnfitNode> {
+    check_programs(node, &part.repository.location)?;
+    if let Some(volume) = part.member.volume {
+        return check_storage(state, volume, node);
+    }
+    let name = part.member.name;
+    match state.volume_by_name(node.id, name).or_else(|| state.name_rival(node.id, name)) {
+        Some(_) => Err(UnfitNode::NameTaken { node: node.display_name(), name: name.to_owned() }),
+        None => Ok(()),
+    }
+}
+
+/// What the user has to do about each volume that tasks mount together with this one, and that is not going to its node.
+pub fn stranded(state: &State, volume: &Volume) -> Vec<String> {
+    let target = destination(volume);
+    let node = state.node_name(target);
+    let advice = |other: &Volume| {
+        let name = &other.name;
+        let is_off = if state.node(other.node_id).is_some() { " --node-is-off" } else { "" };
+        let command = |verb: &str| format!("`shoal volume {verb} {name} --node {node}{is_off}`");
+        let way_out = if state.ready_node(other.node_id).is_some() {
+            format!("`shoal volume move {name} {node}`")
+        } else if other.whole_copies().any(|(id, _)| id == target) {
+            command("failover")
+        } else if other.policy.backup.is_some() {
+            command("restore")
+        } else {
+            format!("{}, which makes it empty", command("reset"))
+        };
+        let holder = state.place(other.node_id);
+        format!(
+            "Volume `{name}` is still on {holder}, and no task that mounts it can start on {node}: run {way_out}."
+        )
+    };
+    let left = mates(state, volume).into_iter();
+    left.filter(|other| other.has_local_data() && destination(other) != target)
+        .map(advice)
+        .collect()
+}
+
+/// The node that has the volume once its operation has ended.
+fn destination(volume: &Volume) -> NodeId {
+    volume.status.operation.as_ref().map_or(volume.node_id, |operation| operation.target)
+}

@@ -1,0 +1,47 @@
+//! Says what it means for a task's data that the node with its volume is down.
+
+use super::failover::sound_copies;
+use shoal_model::{Task, Timestamp, Volume};
+use shoal_store::{State, slot_of};
+
+/// Names the node that is down and the volume on it, and says what would be lost with that node. Of several volumes it
+/// names the one that would lose the most. It has times and no ages, so it can be stored.
+pub fn describe(state: &State, task: &Task) -> Option<String> {
+    let is_stranded = |volume: &Volume| {
+        task.spec.mount_of(&volume.name).is_some()
+            && volume.has_local_data()
+            && state.node(volume.node_id).is_some_and(|node| node.is_down())
+            // Somebody is already bringing the data back, or has to choose which data counts.
+            && volume.status.operation.is_none()
+            && !volume.status.awaits_data
+            && volume.status.doubt.is_none()
+    };
+    let stranded = state.volumes_bound_to(slot_of(task)).filter(|volume| is_stranded(volume));
+    let volume = stranded.min_by_key(|volume| newest_elsewhere(volume))?;
+    let loss = match newest_elsewhere(volume) {
+        Some((at, what)) => {
+            format!("you lose what was written since {what} {}", at.format("%F %T UTC"))
+        }
+        None if volume.whole_copies().next().is_some() => {
+            "all that is left is a damaged standby copy".to_owned()
+        }
+        None => "you lose the data, because it has no backup and no standby copy".to_owned(),
+    };
+    Some(format!(
+        "node `{}` is down, and has its volume `{}`; if that node never comes back, {loss}",
+        state.node_name(volume.node_id),
+        volume.name
+    ))
+}
+
+/// The time of the newest backup or sound standby copy, and the words that lead up to it.
+fn newest_elsewhere(volume: &Volume) -> Option<(Timestamp, &'static str)> {
+    let copies = sound_copies(volume).map(|(_, as_of)| (as_of, "the standby copy of"));
+    let backup = volume
+        .status
+        .backups
+        .last_success
+        .as_ref()
+        .map(|backup| (backup.at, "the backup that ended at"));
+    copies.chain(backup).max()
+}

@@ -1,0 +1,4 @@
+//! The rules about data, each at its edge, in states that are made by hand.
+
+mod failover;
+mod fixture;

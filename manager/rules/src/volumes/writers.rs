@@ -1,0 +1,229 @@
+//! Who writes a volume, by the specs of services. Two programs on the files of one database destroy it, but sharing
+//! uploads is fine. So a second writer gets a warning, and is refused only where it is known to be a mistake. Pure.
+//!
+//! `store::writers` keeps a volume to its one writer where tasks are assigned.
+
+use super::protection::mount_name;
+use shoal_model::placement::AffinityKind;
+use shoal_model::volume::Protection;
+use shoal_model::{Service, ServiceMode, ServiceSpec, Volume};
+use shoal_store::{State, holds_node};
+use std::collections::BTreeSet;
+
+/// The most services that a message names.
+const NAMES_MAX: usize = 3;
+
+/// Placeholders that give each service a volume of its own.
+const PER_SERVICE: [&str; 4] = [".Service.ID", ".Service.Name", ".Task.ID", ".Task.Name"];
+
+/// A volume that may have only one writer would get another.
+#[derive(Debug, thiserror::Error)]
+pub enum SecondWriter {
+    #[error(
+        "volume `{name}` may have only one writer, but several tasks of service `{service}` would write it: \
+         run one replica, or give each its own volume with `{{{{.Task.Slot}}}}` in the name"
+    )]
+    Task { name: String, service: String },
+    #[error(
+        "volume `{name}` may have only one writer, but the services {services} would write it: \
+         mount it read-only in all but one, or remove the other service first"
+    )]
+    Service { name: String, services: String },
+}
+
+/// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that it does not declare
+/// that for a volume with two. What was so before is not refused, so that it can be mended.
+pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWriter> {
+    let before = present_spec(state, spec);
+    for name in spec.task.named_volumes() {
+        let is_declared = |spec: &ServiceSpec| declares_one_writer(spec, name);
+        let is_new = is_declared(spec) && !before.is_some_and(is_declared);
+        let mut writers = other_writers(state, spec, name);
+        let adds_service = starts_writing(before, spec, name) && !writers.is_empty();
+        let adds_task = starts_sharing(before, spec, name);
+        writers.extend(writes(spec, name).then_some(spec));
+        if is_new || ((adds_service || adds_task) && has_one_writer(state, spec, &writers, name)) {
+            check_alone(name, &writers)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the volume could be given one writer now.
+pub fn check_volume(state: &State, volume: &Volume) -> Result<(), SecondWriter> {
+    let mut writers = Vec::new();
+    for spec in state.live_services().map(|service| &service.spec) {
+        if let Some(name) = mount_name(spec, volume).filter(|name| writes(spec, name)) {
+            check_alone(name, &[spec])?;
+            writers.push(spec);
+        }
+    }
+    check_alone(&volume.name, &writers)
+}
+
+fn check_alone(name: &str, writers: &[&ServiceSpec]) -> Result<(), SecondWriter> {
+    match writers {
+        [] => Ok(()),
+        [only] if !shares_among_tasks(only, name) => Ok(()),
+        [only] => Err(SecondWriter::Task { name: name.to_owned(), service: only.name.clone() }),
+        several => {
+            let services = listed(several.iter().map(|spec| spec.name.as_str()));
+            Err(SecondWriter::Service { name: name.to_owned(), services })
+        }
+    }
+}
+
+/// Whether the volume `name` has one writer once the service has `spec`. A declaration counts before the volume has taken it.
+fn has_one_writer(state: &State, spec: &ServiceSpec, writers: &[&ServiceSpec], name: &str) -> bool {
+    let is_meant =
+        |volume: &Volume| writers.iter().any(|spec| mount_name(spec, volume) == Some(name));
+    let volumes: Vec<_> = state.volumes().filter(|volume| is_meant(volume)).collect();
+    let is_pending = writers.iter().any(|spec| declares_one_writer(spec, name))
+        && volumes.iter().all(|volume| !volume.declared.one_writer);
+    let is_off = spec.volumes.get(name).is_some_and(|own| own.off.contains(&Protection::OneWriter));
+    let stays = |volume: &Volume| !is_off || volume.declared.off.contains(&Protection::OneWriter);
+    (is_pending && !is_off)
+        || volumes.iter().any(|volume| volume.policy.one_writer && stays(volume))
+}
+
+/// Names each writer that `spec` adds to a volume.
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let before = present_spec(state, spec);
+    let service = &spec.name;
+    let mut warnings = Vec::new();
+    for name in spec.task.written_volumes().filter(|name| !expects_many_writers(spec, name)) {
+        let by_spec = other_writers(state, spec, name).into_iter().map(|other| other.name.as_str());
+        let others: BTreeSet<_> = by_spec.chain(running_writers(state, spec, name)).collect();
+        if starts_writing(before, spec, name) && !others.is_empty() {
+            warnings.push(format!(
+                "`{service}` is a second writer of volume `{name}`, beside {}. That suits shared files, but \
+                 two servers on the files of one database destroy it: mount it read-only, or remove the \
+                 other service first. `shoal volume update --one-writer` has the cluster refuse this",
+                listed(others.into_iter())
+            ));
+        }
+        if starts_sharing(before, spec, name) {
+            warnings.push(format!(
+                "several tasks of `{service}` may write the same volume `{name}`. That suits shared files, \
+                 but destroys a database: `{{{{.Task.Slot}}}}` in the name gives each its own volume"
+            ));
+        }
+    }
+    warnings
+}
+
+/// A volume that the tasks of `service` write beside those of an older service, and that service's name.
+pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a str, &'a str)> {
+    service.spec.task.written_volumes().next()?;
+    let tasks = state.tasks_by_service(service.id).filter(|task| holds_node(task));
+    let written =
+        tasks.flat_map(|task| task.volumes.iter().filter(|used| task.spec.writes(&used.name)));
+    let ids: BTreeSet<_> = written.map(|used| used.volume_id).collect();
+    ids.into_iter().filter_map(|id| state.volume(id)).find_map(|volume| {
+        mount_name(&service.spec, volume)
+            .filter(|name| !expects_many_writers(&service.spec, name))?;
+        let replicas = state.volume_tasks(volume.id).filter(|task| task.one_off.is_none());
+        let writing = replicas.filter(|task| task.spec.writes(&volume.name));
+        let mut others = writing.filter_map(|task| state.service(task.service_id));
+        let age = |service: &Service| (service.meta.created_at, service.id);
+        let older = others.find(|other| !other.pending_delete && age(other) < age(service))?;
+        Some((volume.name.as_str(), older.spec.name.as_str()))
+    })
+}
+
+/// The volume that `spec` begins to write, and that the service `old` writes too. This happens when `old` was renamed.
+pub fn taken_volume<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Option<&'a str> {
+    let before = present_spec(state, spec);
+    let is_new = |name: &str| !before.is_some_and(|before| before.task.writes(name));
+    let is_olds = |name: &str| {
+        (old.spec.task.writes(name) && !is_per_service(name))
+            || running_writers(state, spec, name).any(|service| service == old.spec.name)
+    };
+    spec.task.written_volumes().find(|name| is_new(name) && is_olds(name))
+}
+
+/// Like [`taken_volume`], for a path of the host.
+pub fn taken_path<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Option<&'a str> {
+    let has = |spec: &ServiceSpec, path: &str| spec.task.written_paths().any(|own| own == path);
+    let before = present_spec(state, spec);
+    let mut paths = spec.task.written_paths();
+    paths.find(|path| has(&old.spec, path) && !before.is_some_and(|before| has(before, path)))
+}
+
+fn present_spec<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
+    state.service_by_name(&spec.name).map(|service| &service.spec)
+}
+
+fn other_writers<'a>(state: &'a State, spec: &ServiceSpec, name: &str) -> Vec<&'a ServiceSpec> {
+    let others = state.live_services().map(|service| &service.spec);
+    let writing = others.filter(|other| other.name != spec.name && writes(other, name));
+    writing.filter(|_| !is_per_service(name)).collect()
+}
+
+/// The other services whose tasks write the volume now. Their specs may have a placeholder for it, or no longer mount it.
+fn running_writers<'a>(
+    state: &'a State,
+    spec: &ServiceSpec,
+    name: &str,
+) -> impl Iterator<Item = &'a str> {
+    let volumes = state.volumes().filter(move |volume| volume.name == name);
+    let tasks = volumes.flat_map(move |volume| state.volume_tasks(volume.id));
+    let writing =
+        tasks.filter(move |task| task.spec.writes(name) && task.service_name != spec.name);
+    let services = writing.filter_map(move |task| state.service(task.service_id));
+    services.filter(|service| !service.pending_delete).map(|service| service.spec.name.as_str())
+}
+
+fn writes(spec: &ServiceSpec, name: &str) -> bool {
+    spec.task.writes(name) && spec.mode != ServiceMode::Replicated { replicas: 0 }
+}
+
+fn starts_writing(before: Option<&ServiceSpec>, spec: &ServiceSpec, name: &str) -> bool {
+    writes(spec, name) && !before.is_some_and(|before| writes(before, name))
+}
+
+fn starts_sharing(before: Option<&ServiceSpec>, spec: &ServiceSpec, name: &str) -> bool {
+    shares_among_tasks(spec, name) && !before.is_some_and(|before| shares_among_tasks(before, name))
+}
+
+/// Whether two tasks of the service may write the same volume at once. An update never makes them: with a volume it stops
+/// the old task first.
+fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
+    if !spec.task.writes(name) || name.contains(".Task.") {
+        return false;
+    }
+    let is_shared = spec.task.mount_of(name).is_some_and(|mount| mount.is_shared(&[]));
+    let keeps_apart = spec.affinities.iter().any(|rule| {
+        rule.kind == AffinityKind::Apart && rule.service == spec.name && !rule.is_preference
+    });
+    let is_alone_on_node = keeps_apart || spec.task.placement.max_replicas_per_node == 1;
+    match spec.mode {
+        ServiceMode::Global => is_shared,
+        ServiceMode::Replicated { replicas } => {
+            let at_once = spec.job.map_or(replicas, |job| job.max_concurrent.min(replicas));
+            at_once > 1 && (is_shared || !is_alone_on_node)
+        }
+    }
+}
+
+fn is_per_service(name: &str) -> bool {
+    PER_SERVICE.iter().any(|placeholder| name.contains(placeholder))
+}
+
+fn declares_one_writer(spec: &ServiceSpec, name: &str) -> bool {
+    spec.volumes.get(name).is_some_and(|declared| declared.one_writer)
+}
+
+/// Whether the user has said that the volume is for sharing.
+fn expects_many_writers(spec: &ServiceSpec, name: &str) -> bool {
+    let is_off = spec.volumes.get(name).is_some_and(|own| own.off.contains(&Protection::OneWriter));
+    is_off
+        || spec
+            .task
+            .mount_of(name)
+            .is_some_and(|mount| !mount.read_only && !mount.has_one_writer(true))
+}
+
+fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    Vec::from_iter(names.take(NAMES_MAX).map(|name| format!("`{name}`"))).join(" and ")
+}

@@ -1,9 +1,0 @@
-//! Conditions. They refer to their subjects loosely: the leader ends those of an object that is gone.
-
-use crate::store::rules::Rules;
-use crate::store::table::Indexed;
-use shoal_model::condition::Condition;
-
-impl Indexed for Condition {}
-
-impl Rules for Condition {}

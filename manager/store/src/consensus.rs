@@ -1,0 +1,209 @@
+//! The seam between manager logic and Raft: propose facts, wait for linearizable reads, follow leadership, change members.
+//!
+//! `shoal_raft::RaftHandle` is the real implementation. Nothing here knows which Raft library stands behind it, and
+//! nothing here asks the machine for the time: the clock is injected.
+
+use async_trait::async_trait;
+use shoal_model::command::{Rejection, StoreAction};
+use shoal_model::node::KeyDigest;
+use shoal_model::session::ManagerPeer;
+use shoal_model::{Author, NodeId, RaftNodeId, Timestamp, Version};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Wall-clock time for display, history and expiry. Simulation injects its own.
+pub trait WallClock: Send + Sync + 'static {
+    /// The time now.
+    fn now(&self) -> Timestamp;
+
+    /// The time that is known to have passed while the monotonic clock stood still. Only a simulation can know of any.
+    fn skipped(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+}
+
+/// This manager's view of the leadership.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Leadership {
+    /// This manager leads, and its store holds everything committed before its term.
+    Leader {
+        /// The Raft term, which fences everything started in it.
+        term: u64,
+    },
+    /// Another manager leads, or no leader is known.
+    Follower {
+        /// The leader, if one is known.
+        leader: Option<ManagerPeer>,
+    },
+    /// This manager has left its role for good: it was shut down, removed, or met an error it can't go on from.
+    Stopped {
+        /// Why, in words for the user.
+        reason: String,
+    },
+}
+
+impl Leadership {
+    /// Whether this manager leads.
+    pub const fn is_leader(&self) -> bool {
+        matches!(self, Self::Leader { .. })
+    }
+}
+
+/// A manager in Raft's membership.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    /// Raft's own id.
+    pub raft_id: RaftNodeId,
+    pub node_id: NodeId,
+    /// The address of the member's control port.
+    pub addr: SocketAddr,
+    /// The key that the member must present.
+    pub key: Option<KeyDigest>,
+    /// Whether the member counts for the quorum. Otherwise it only receives the log.
+    pub voter: bool,
+    /// Whether this manager considers the member the leader.
+    pub leader: bool,
+    /// Responds to the leader. Only the leader has this information; other managers report only on themselves and the
+    /// leader.
+    pub reachable: bool,
+}
+
+/// Why a proposal, a barrier or a membership change had no known effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// The entry was committed, and every manager refused it in the same way.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// Another manager leads; ask it. Nothing was written.
+    #[error("this manager is not the leader{}", leader_text(.leader))]
+    NotLeader {
+        /// The leader, if one is known.
+        leader: Option<ManagerPeer>,
+    },
+    /// This manager can't reach enough of the others. Nothing was written.
+    #[error("no quorum: {reason}")]
+    NoQuorum {
+        /// Which managers answer and which do not.
+        reason: String,
+        /// Some are known not to answer. If not, a moment may be all it takes.
+        is_lasting: bool,
+    },
+    /// The entry is larger than the log takes. Nothing was written.
+    #[error("the change is {bytes} bytes; the limit per entry is {bytes_max}")]
+    TooLarge { bytes: usize, bytes_max: usize },
+    /// More actions than one entry takes. Nothing was written.
+    #[error("the change has {actions} actions; the limit per entry is {actions_max}")]
+    TooManyActions { actions: usize, actions_max: usize },
+    /// The entry needs a store feature level that the cluster has not reached. Nothing was written.
+    #[error(
+        "the change needs feature level {needed}, but the cluster is at {agreed}: upgrade every node"
+    )]
+    FeatureLevel { needed: u32, agreed: u32 },
+    /// The membership can't change like this: the reason says what to do. Nothing was written.
+    #[error("{reason}")]
+    Membership {
+        /// The reason, in words for the user.
+        reason: String,
+    },
+    /// This manager has stopped. Nothing was written.
+    #[error("this manager has stopped: {reason}")]
+    Shutdown {
+        /// Why it stopped.
+        reason: String,
+    },
+    /// The entry went out, and whether it will be committed can't be known here: read before trying again.
+    #[error("the outcome of the change is unknown: {reason}")]
+    Unknown {
+        /// What interrupted the proposal.
+        reason: String,
+    },
+}
+
+impl ProposeError {
+    /// The same call may succeed later, or on another manager. [`Self::Unknown`] is not among them: it may have
+    /// succeeded already.
+    pub const fn is_retryable(&self) -> bool {
+        match self {
+            Self::NotLeader { .. } | Self::NoQuorum { .. } => true,
+            Self::Rejected(_)
+            | Self::TooLarge { .. }
+            | Self::TooManyActions { .. }
+            | Self::FeatureLevel { .. }
+            | Self::Membership { .. }
+            | Self::Shutdown { .. }
+            | Self::Unknown { .. } => false,
+        }
+    }
+}
+
+fn leader_text(leader: &Option<ManagerPeer>) -> String {
+    match leader {
+        Some(peer) => format!("; the leader is node `{}` at {}", peer.node_id, peer.addr),
+        None => ", and no leader is known".to_owned(),
+    }
+}
+
+/// Agreement between managers.
+#[async_trait]
+pub trait Consensus: Send + Sync + 'static {
+    /// Commits `actions` as one entry, stamped with the injected wall clock, and answers once it is applied here.
+    ///
+    /// # Errors
+    /// See [`ProposeError`]; all but [`ProposeError::Unknown`] mean that nothing changed.
+    async fn propose_as(
+        &self,
+        author: Option<Arc<Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError>;
+
+    /// Like [`Self::propose_as`], for a change that no user has asked for.
+    ///
+    /// # Errors
+    /// The same.
+    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
+        self.propose_as(None, actions).await
+    }
+
+    /// Waits until the store here holds every write that was acknowledged anywhere before the call.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`], [`ProposeError::NoQuorum`] or [`ProposeError::Shutdown`].
+    async fn read_barrier(&self) -> Result<(), ProposeError>;
+
+    /// Watches the leadership. The first value is available at once.
+    fn leadership(&self) -> watch::Receiver<Leadership>;
+
+    /// How long ago this manager last took a heartbeat or entries from a leader. `None` if it never has.
+    fn leader_silence(&self) -> Option<std::time::Duration> {
+        None
+    }
+
+    /// How long ago this leader sent the newest message that a majority has answered. No other manager was elected
+    /// before then. `None` if it does not lead, or has had no such answer.
+    fn majority_silence(&self) -> Option<std::time::Duration> {
+        self.leadership().borrow().is_leader().then_some(std::time::Duration::ZERO)
+    }
+
+    /// Makes a node a member: first it catches up without a vote, then it votes. A member that is known with another
+    /// address or key gets the new one.
+    ///
+    /// # Errors
+    /// [`ProposeError::Membership`] when it can't be reached or an id is used by another node; the rest as `propose`.
+    async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError>;
+
+    /// Takes a member out. Refused when the remaining members would have no quorum of reachable managers.
+    ///
+    /// # Errors
+    /// [`ProposeError::Membership`] with the reason; the rest as `propose`.
+    async fn remove_member(&self, raft_id: RaftNodeId) -> Result<(), ProposeError>;
+
+    /// All members, in order of their Raft ids.
+    fn members(&self) -> Vec<Member>;
+
+    /// Hands leadership to `to`, or to the member that is furthest along, and waits until this manager leads no more.
+    ///
+    /// # Errors
+    /// [`ProposeError::Membership`] when there is no successor; [`ProposeError::NotLeader`].
+    async fn transfer_leadership(&self, to: Option<RaftNodeId>) -> Result<(), ProposeError>;
+}

@@ -1,0 +1,159 @@
+//! Secondary indexes, derived from the objects alone.
+
+use super::stretches::Stretches;
+use imbl::{OrdMap, OrdSet};
+use shoal_model::digest::Digest;
+use shoal_model::id::{CredentialId, IdentityId};
+use shoal_model::images::Need;
+use shoal_model::netstate::EndpointId;
+use shoal_model::network::Endpoint;
+use shoal_model::node::KeyDigest;
+use shoal_model::route::{RouteKey, RouteSpec};
+use shoal_model::spec::Protocol;
+use shoal_model::volume::SlotKey;
+use shoal_model::{ContainerId, NetworkId, NodeId, Resources, ServiceId, Task, TaskId, VolumeId};
+use shoal_traefik::{Source, Translation};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, OnceLock};
+
+/// The total usage of the tasks that hold a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct NodeUsage {
+    pub tasks: u64,
+    nano_cpus: i128,
+    memory_bytes: i128,
+}
+
+impl NodeUsage {
+    /// The sum of reservations, saturating.
+    pub fn reserved(&self) -> Resources {
+        Resources { nano_cpus: saturate(self.nano_cpus), memory_bytes: saturate(self.memory_bytes) }
+    }
+
+    /// Whether `more` fits beside the reservations on a machine that has `total`. A resource that is not requested
+    /// always fits.
+    pub fn leaves_room(&self, total: Resources, more: Resources) -> bool {
+        let fits = |used: i128, more: i64, total: i64| {
+            more <= 0 || used + i128::from(more) <= i128::from(total)
+        };
+        fits(self.nano_cpus, more.nano_cpus, total.nano_cpus)
+            && fits(self.memory_bytes, more.memory_bytes, total.memory_bytes)
+    }
+
+    pub(crate) fn add(&mut self, task: &Task) {
+        let reserved = task.spec.resources.reservations;
+        self.tasks = self.tasks.saturating_add(1);
+        self.nano_cpus += i128::from(reserved.nano_cpus);
+        self.memory_bytes += i128::from(reserved.memory_bytes);
+    }
+
+    pub(crate) fn subtract(&mut self, task: &Task) {
+        let reserved = task.spec.resources.reservations;
+        self.tasks = self.tasks.saturating_sub(1);
+        self.nano_cpus -= i128::from(reserved.nano_cpus);
+        self.memory_bytes -= i128::from(reserved.memory_bytes);
+    }
+}
+
+fn saturate(value: i128) -> i64 {
+    i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX })
+}
+
+/// All indexes but those of names. Equal to [`Indexes::default`] fed with every object, which an invariant checks.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct Indexes {
+    /// All tasks but the one-off ones, so that nothing takes those for replicas.
+    pub(crate) tasks_by_slot: OrdSet<(ServiceId, u64, TaskId)>,
+    pub(crate) one_offs: OrdSet<(ServiceId, TaskId)>,
+    pub(crate) tasks_by_node: OrdSet<(NodeId, TaskId)>,
+    pub(crate) tasks_unassigned: OrdSet<TaskId>,
+    pub(crate) tasks_removable: OrdSet<TaskId>,
+    pub(crate) ports: OrdSet<(NodeId, Protocol, u16, TaskId)>,
+    pub(crate) usage: OrdMap<NodeId, NodeUsage>,
+    pub(crate) volumes_by_slot: OrdSet<(SlotKey, VolumeId)>,
+    /// By [`shoal_model::Volume::guests`].
+    pub(crate) volumes_by_guest: OrdSet<(NodeId, VolumeId)>,
+    /// Only the tasks that hold their node.
+    pub(crate) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
+    /// Services that name a network or have a virtual address in it.
+    pub(crate) services_by_network: OrdSet<(NetworkId, ServiceId)>,
+    /// This and the next also have the services that are being removed.
+    pub(crate) services_by_stack: OrdSet<(String, ServiceId)>,
+    /// By their names in lower case.
+    pub(crate) services_by_dns_name: OrdSet<(String, ServiceId)>,
+    /// The name that an affinity names, and the service that declares it.
+    pub(crate) affinities: OrdSet<(String, ServiceId)>,
+    pub(crate) services_global: OrdSet<ServiceId>,
+    /// Services that are being removed.
+    pub(crate) services_removed: OrdSet<ServiceId>,
+    /// The images of services that are not being removed.
+    pub(crate) images: OrdMap<ImageKey, OrdSet<(Need, ServiceId)>>,
+    pub(crate) nodes_down: OrdSet<NodeId>,
+    /// Nodes that have had a session, and are not down.
+    pub(crate) nodes_present: OrdSet<NodeId>,
+    pub(crate) nodes_in_raft: OrdSet<NodeId>,
+    /// The nodes that have stray data, or owe their report about it.
+    pub(crate) nodes_with_data: OrdSet<NodeId>,
+    pub(crate) nodes_by_key: OrdSet<(KeyDigest, NodeId)>,
+    /// Host names and the names that users gave, in lower case.
+    pub(crate) nodes_by_any_name: OrdSet<(String, NodeId)>,
+    /// The WireGuard keys that are in use, and the next ones.
+    pub(crate) nodes_by_wireguard_key: OrdSet<([u8; 32], NodeId)>,
+    pub(crate) services_levelled: OrdSet<ServiceId>,
+    pub(crate) services_moving: OrdSet<ServiceId>,
+    /// Ports that services publish, on every node or on those of their tasks.
+    pub(crate) published: OrdSet<(Protocol, u16, ServiceId)>,
+    /// Addresses of tasks and containers that may still run.
+    pub(crate) endpoints: OrdMap<(NetworkId, Ipv4Addr), EndpointId>,
+    pub(crate) vips: OrdMap<(NetworkId, Ipv4Addr), ServiceId>,
+    /// The keys of `vips`.
+    pub(crate) vip_stretches: Stretches,
+    /// Leased blocks by their first address: prefix length and holder.
+    pub(crate) blocks: OrdMap<(NetworkId, Ipv4Addr), (u8, NodeId)>,
+    pub(crate) leases_by_node: OrdSet<(NodeId, NetworkId)>,
+    pub(crate) attachments_by_node: OrdSet<(NodeId, ContainerId)>,
+    pub(crate) mesh: OrdMap<IpAddr, NodeId>,
+    /// The routes in the specs of services that are not being removed.
+    pub(crate) routes: OrdMap<(RouteKey, ServiceId), Arc<RouteSpec>>,
+    pub(crate) services_routed: OrdSet<ServiceId>,
+    /// What the labels for Traefik of such services define.
+    pub(crate) label_sources: OrdMap<ServiceId, Arc<Source>>,
+    pub(crate) translation: LazyTranslation,
+    pub(crate) credentials_by_identity: OrdSet<(IdentityId, CredentialId)>,
+    pub(crate) credentials_by_parent: OrdSet<(CredentialId, CredentialId)>,
+}
+
+/// The digest in the name of an image, if there is one, and the full name.
+pub(crate) type ImageKey = (Option<Digest>, String);
+
+/// The routes of Traefik's labels. They are computed when somebody first asks, and whatever changes one of their inputs
+/// replaces this with an empty one.
+#[derive(Clone, Default)]
+pub(crate) struct LazyTranslation(pub(crate) Arc<OnceLock<Translation>>);
+
+/// It follows from the other fields, whether it has been computed or not.
+impl PartialEq for LazyTranslation {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl std::fmt::Debug for LazyTranslation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LazyTranslation")
+    }
+}
+
+impl Indexes {
+    pub(crate) fn add_endpoints(&mut self, endpoints: &[Endpoint], holder: EndpointId) {
+        for endpoint in endpoints {
+            self.endpoints.insert((endpoint.network_id, endpoint.ipv4), holder);
+        }
+    }
+
+    pub(crate) fn remove_endpoints(&mut self, endpoints: &[Endpoint]) {
+        for endpoint in endpoints {
+            self.endpoints.remove(&(endpoint.network_id, endpoint.ipv4));
+        }
+    }
+}

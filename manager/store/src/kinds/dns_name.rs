@@ -1,0 +1,21 @@
+//! The names whose DNS records the leader keeps.
+
+use crate::rules::Rules;
+use crate::state::State;
+use crate::table::{Indexed, Name};
+use shoal_model::dns_name::DnsName;
+
+impl Indexed for DnsName {
+    fn unique_name(&self) -> Option<Name<'_>> {
+        Some(Name::in_cluster(&self.name))
+    }
+}
+
+impl Rules for DnsName {}
+
+impl State {
+    /// What is known of the records of a host, as routes name it.
+    pub fn dns_name_by_name(&self, host: &str) -> Option<&DnsName> {
+        self.tables.dns_names.by_name(Name::in_cluster(host)).map(|found| &**found)
+    }
+}

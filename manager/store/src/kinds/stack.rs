@@ -1,0 +1,85 @@
+//! Stacks and their parts. A stack only names versions whose parts are all there, and those parts stay.
+
+use crate::rules::{Rules, invalid};
+use crate::state::State;
+use crate::table::{Indexed, Name};
+use shoal_model::DeploymentId;
+use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::stack::{Stack, StackPart, StackVersion};
+use std::sync::Arc;
+
+impl Indexed for Stack {
+    fn unique_name(&self) -> Option<Name<'_>> {
+        Some(Name::in_cluster(&self.name))
+    }
+}
+
+impl Rules for Stack {
+    fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
+        if self.expiry.is_some() != before.expiry.is_some() {
+            return Some("only a stack that was created with an expiry has one");
+        }
+        (self.name != before.name).then_some("its name can't change")
+    }
+
+    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
+        let is_known = |new: &StackVersion| {
+            let mut known = before.into_iter().flat_map(Self::versions);
+            known.any(|old| (old.deployment_id, old.parts) == (new.deployment_id, new.parts))
+        };
+        if self
+            .versions()
+            .all(|version| is_known(version) || state.has_parts_of(&self.name, version))
+        {
+            return Ok(());
+        }
+        Err(invalid(ObjectKey::Stack(self.id), "parts of a version are missing"))
+    }
+}
+
+impl Indexed for StackPart {}
+
+impl Rules for StackPart {
+    fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
+        (self.stack != before.stack).then_some("its stack can't change")
+    }
+
+    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
+        let names_it = |version: &StackVersion| version.deployment_id == self.deployment_id;
+        if before.is_none() && state.stacks().any(|stack| stack.versions().any(names_it)) {
+            let key = ObjectKey::StackPart(self.deployment_id, self.index);
+            return Err(invalid(key, "its version is committed already"));
+        }
+        Ok(())
+    }
+
+    fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
+        state.version_of(self).map(|_| "a version of its stack needs it")
+    }
+}
+
+impl State {
+    /// The stack with this name.
+    pub fn stack_by_name(&self, name: &str) -> Option<&Stack> {
+        self.tables.stacks.by_name(Name::in_cluster(name)).map(|stack| &**stack)
+    }
+
+    /// The parts of a deployment, in their order.
+    pub fn parts_of(&self, id: DeploymentId) -> impl Iterator<Item = &Arc<StackPart>> {
+        self.tables.stack_parts.range((id, u32::MIN)..=(id, u32::MAX))
+    }
+
+    /// `None`: the part is not committed yet, or its version is no longer kept.
+    pub fn version_of(&self, part: &StackPart) -> Option<&StackVersion> {
+        self.stack_by_name(&part.stack)?
+            .versions()
+            .find(|version| version.deployment_id == part.deployment_id)
+    }
+
+    /// Whether the store has exactly the parts that the version of the stack `name` counts.
+    pub(crate) fn has_parts_of(&self, name: &str, version: &StackVersion) -> bool {
+        let found =
+            self.parts_of(version.deployment_id).map(|part| (part.stack.as_str(), part.index));
+        found.eq((0..version.parts).map(|index| (name, index)))
+    }
+}

@@ -1,0 +1,226 @@
+//! Tasks: their states only move forward, and only an assignment binds them to a node.
+
+use crate::bounds;
+use crate::indexes::{Indexes, NodeUsage};
+use crate::rules::{Rules, invalid};
+use crate::state::State;
+use crate::table::Indexed;
+use crate::tasks::{
+    accepts_report, advances, forwards_desired, holds_node, host_ports, is_desired_state,
+    is_removable, is_unassigned,
+};
+use crate::transaction::Transaction;
+use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::netstate::EndpointId;
+use shoal_model::spec::OnPartition;
+use shoal_model::task::EXITS_KEPT_MAX;
+use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus};
+use std::sync::Arc;
+
+impl Indexed for Task {
+    fn add_to(&self, indexes: &mut Indexes) {
+        if self.one_off.is_some() {
+            indexes.one_offs.insert((self.service_id, self.id));
+        } else {
+            indexes.tasks_by_slot.insert((self.service_id, self.slot, self.id));
+        }
+        if is_unassigned(self) {
+            indexes.tasks_unassigned.insert(self.id);
+        }
+        if is_removable(self) {
+            indexes.tasks_removable.insert(self.id);
+        }
+        let Some(node_id) = self.node_id else { return };
+        indexes.tasks_by_node.insert((node_id, self.id));
+        if holds_node(self) {
+            for (protocol, port) in host_ports(self) {
+                indexes.ports.insert((node_id, protocol, port, self.id));
+            }
+            for used in &self.volumes {
+                indexes.tasks_by_volume.insert((used.volume_id, self.id));
+            }
+            indexes.usage.entry(node_id).or_default().add(self);
+            indexes.add_endpoints(&self.endpoints, EndpointId::Task(self.id));
+        }
+    }
+
+    fn remove_from(&self, indexes: &mut Indexes) {
+        indexes.tasks_by_slot.remove(&(self.service_id, self.slot, self.id));
+        indexes.one_offs.remove(&(self.service_id, self.id));
+        indexes.tasks_unassigned.remove(&self.id);
+        indexes.tasks_removable.remove(&self.id);
+        let Some(node_id) = self.node_id else { return };
+        indexes.tasks_by_node.remove(&(node_id, self.id));
+        if holds_node(self) {
+            for (protocol, port) in host_ports(self) {
+                indexes.ports.remove(&(node_id, protocol, port, self.id));
+            }
+            for used in &self.volumes {
+                indexes.tasks_by_volume.remove(&(used.volume_id, self.id));
+            }
+            indexes.remove_endpoints(&self.endpoints);
+            let mut usage = indexes.usage.get(&node_id).copied().unwrap_or_default();
+            usage.subtract(self);
+            if usage == NodeUsage::default() {
+                indexes.usage.remove(&node_id);
+            } else {
+                indexes.usage.insert(node_id, usage);
+            }
+        }
+    }
+
+    fn indexed_like(&self, before: &Self) -> bool {
+        let place = |task: &Task| {
+            (
+                (task.service_id, task.slot, task.node_id),
+                (is_unassigned(task), is_removable(task), holds_node(task)),
+                task.spec.resources.reservations,
+            )
+        };
+        place(self) == place(before)
+            && host_ports(self).eq(host_ports(before))
+            && self.endpoints == before.endpoints
+    }
+}
+
+impl Rules for Task {
+    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
+        match before {
+            Some(before) => check_task_update(before, self).and(check_fence(state, self)),
+            None => check_new_task(state, self),
+        }
+    }
+
+    fn share_memory(&mut self, state: &State, before: Option<&Self>) {
+        self.spec =
+            before.map_or_else(|| shared_spec(state, self), |before| Arc::clone(&before.spec));
+    }
+
+    /// A task's resources are free only after its node has proved that it stopped, or has left the cluster.
+    fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
+        let node_known = self.node_id.is_some_and(|id| state.node(id).is_some());
+        (holds_node(self) && node_known).then_some("its node has not reported that it stopped")
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn set_desired(
+        &mut self,
+        task_id: TaskId,
+        desired: TaskState,
+    ) -> Result<(), Rejection> {
+        if !is_desired_state(desired) {
+            return Err(invalid(ObjectKey::Task(task_id), "invalid desired state"));
+        }
+        if let Some(task) = self.state.task(task_id)
+            && forwards_desired(task.desired, desired)
+        {
+            let mut task = Task::clone(task);
+            task.desired = desired;
+            self.replace(task);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_task_status(&mut self, task_id: TaskId, report: &TaskStatus) {
+        let Some(stored) = self.state.task(task_id) else {
+            return;
+        };
+        // Only `Assign` binds a task to a node: no report may pretend that it happened.
+        let unbound = stored.status.state < TaskState::Assigned;
+        if unbound && report.state >= TaskState::Assigned && !report.state.is_terminal() {
+            return;
+        }
+        if !accepts_report(&stored.status, report) {
+            return;
+        }
+        let mut task = Task::clone(stored);
+        if advances(&stored.status, report) {
+            task.advanced_at = Some(self.time);
+        }
+        task.status = report.clone();
+        bounds::cut_text(&mut task.status.message);
+        bounds::cut_text(&mut task.status.err);
+        let surplus = task.status.exits.len().saturating_sub(EXITS_KEPT_MAX);
+        task.status.exits.drain(..surplus);
+        for exit in &mut task.status.exits {
+            bounds::cut_text(&mut exit.reason);
+        }
+        self.replace(task);
+    }
+}
+
+fn check_new_task(state: &State, task: &Task) -> Result<(), Rejection> {
+    let key = ObjectKey::Task(task.id);
+    let service_key = ObjectKey::Service(task.service_id);
+    let service = state.service(task.service_id).ok_or(Rejection::NotFound(service_key))?;
+    if service.pending_delete {
+        return Err(invalid(service_key, "the service is being removed"));
+    }
+    let bound = !task.volumes.is_empty() || !task.endpoints.is_empty();
+    if task.status.state >= TaskState::Assigned || bound {
+        return Err(invalid(
+            key,
+            "a new task must be new or pending, with no volumes or addresses",
+        ));
+    }
+    if !is_desired_state(task.desired) {
+        return Err(invalid(key, "invalid desired state"));
+    }
+    match task.node_id {
+        Some(node) if state.node(node).is_none() => Err(Rejection::NotFound(ObjectKey::Node(node))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
+    let key = ObjectKey::Task(task.id);
+    if (task.service_id, task.slot, task.spec_version)
+        != (before.service_id, before.slot, before.spec_version)
+        || task.spec != before.spec
+        || task.one_off != before.one_off
+    {
+        return Err(invalid(key, "its service, slot and spec can't change"));
+    }
+    if task.node_id != before.node_id
+        || task.volumes != before.volumes
+        || task.ports != before.ports
+        || task.endpoints != before.endpoints
+    {
+        return Err(invalid(key, "only an assignment sets its node, ports, volumes and addresses"));
+    }
+    if task.desired < before.desired || !is_desired_state(task.desired) {
+        return Err(invalid(key, "the desired state only moves forward"));
+    }
+    let binds = before.status.state < TaskState::Assigned
+        && task.status.state >= TaskState::Assigned
+        && !task.status.state.is_terminal();
+    if binds || (task.status != before.status && !accepts_report(&before.status, &task.status)) {
+        return Err(invalid(key, "the observed state only moves forward"));
+    }
+    Ok(())
+}
+
+/// The leader relies on the fence of every task whose volume is armed for failover.
+fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
+    let is_armed = state.volumes_of(task).any(|volume| volume.status.is_failover_armed);
+    if is_armed && holds_node(task) && task.on_partition != OnPartition::Stop {
+        return Err(invalid(ObjectKey::Task(task.id), "its volume needs it to be fenced"));
+    }
+    Ok(())
+}
+
+/// The spec of a neighbour, if it is equal: entries carry a copy per task, the store keeps one per version.
+fn shared_spec(state: &State, task: &Task) -> Arc<TaskSpec> {
+    let first = (task.service_id, u64::MIN, TaskId::MIN);
+    let here = (task.service_id, task.slot, TaskId::MAX);
+    let slots = &state.indexes.tasks_by_slot;
+    let below = slots.get_prev(&here).copied();
+    let lowest = slots.range(first..here).next().copied();
+    [below, lowest]
+        .into_iter()
+        .flatten()
+        .filter_map(|(_, _, id)| state.task(id))
+        .find(|other| other.service_id == task.service_id && other.spec == task.spec)
+        .map_or_else(|| Arc::clone(&task.spec), |other| Arc::clone(&other.spec))
+}

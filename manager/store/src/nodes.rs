@@ -1,0 +1,83 @@
+//! Rules about the role of a node, and about what only one node may have.
+
+use super::state::State;
+use shoal_model::id::bits_with_prefix;
+use shoal_model::network::WireGuardDescription;
+use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Timestamp};
+use std::time::Duration;
+
+/// For this long after its join, a node may be the machine of another node that was reinstalled or has left.
+const NEWCOMER_FOR: Duration = Duration::from_secs(300);
+
+/// Shorter host names, such as `db`, would too often be the beginning of an id by chance.
+const ID_PREFIX_CHARS_MIN: usize = 4;
+
+/// The role that a node should have at this moment: a manager stays one until it is out of Raft.
+pub fn role_now(node: &Node) -> NodeRole {
+    match (node.spec.role, &node.manager) {
+        (NodeRole::Manager, _) | (NodeRole::Worker, Some(_)) => NodeRole::Manager,
+        (NodeRole::Worker, None) => NodeRole::Worker,
+    }
+}
+
+/// The other node that keeps `node`, whose session comes from `addr`, from taking the host name `name`.
+///
+/// A node keeps the name that it has. A node that has just joined may also take the name of one that is down and was
+/// last seen at the same address: that needs a join token and the address, and a stolen worker has neither.
+pub fn name_holder<'a>(
+    state: &'a State,
+    node: &Node,
+    (name, addr): (&str, &str),
+    now: Timestamp,
+) -> Option<&'a Node> {
+    // Constraints ignore case.
+    let is_called = |node: &Node| {
+        node.description
+            .as_ref()
+            .is_some_and(|description| description.hostname.eq_ignore_ascii_case(name))
+    };
+    if name.is_empty() || is_called(node) {
+        return None;
+    }
+    let is_new = node.description.is_none() || now.since(node.meta.created_at) < NEWCOMER_FOR;
+    let is_replaced = |other: &Node| is_new && other.is_down() && other.status.addr == addr;
+    // Commands look for a name before the beginning of an id, so such a name would catch what is meant for that node.
+    let ids = bits_with_prefix(name).filter(|_| name.len() >= ID_PREFIX_CHARS_MIN);
+    let ids = ids.map(|bits| NodeId::from_bits(*bits.start())..=NodeId::from_bits(*bits.end()));
+    let begun = ids.into_iter().flat_map(|ids| state.nodes_within(ids));
+    let namesakes = state.nodes_at(&state.indexes.nodes_by_any_name, name.to_ascii_lowercase());
+    let holders = namesakes.filter(|other| {
+        (is_called(other) && !is_replaced(other)) || other.spec.name.eq_ignore_ascii_case(name)
+    });
+    holders.chain(begun).map(|other| &**other).find(|other| other.id != node.id)
+}
+
+/// The other node that keeps `node` from having the WireGuard key `key`, as its current or its next one.
+///
+/// A node keeps the key that it has in use. It also keeps its next key, unless another node has that in use.
+pub fn key_holder<'a>(state: &'a State, node: &Node, key: [u8; 32]) -> Option<&'a Node> {
+    let uses = |node: &Node| wireguard(node).is_some_and(|keys| keys.public_key == key);
+    let will_use = |node: &Node| wireguard(node).is_some_and(|keys| keys.next_key == Some(key));
+    if uses(node) {
+        return None;
+    }
+    let holders = state.nodes_at(&state.indexes.nodes_by_wireguard_key, key);
+    let mut others = holders.map(|other| &**other).filter(|other| other.id != node.id);
+    others.find(|other| uses(other) || (will_use(other) && !will_use(node)))
+}
+
+/// Whether `description` would give `node` the host name or a WireGuard key of another node.
+pub(crate) fn takes_from_others(
+    state: &State,
+    node: &Node,
+    (description, addr): (&NodeDescription, &str),
+    now: Timestamp,
+) -> bool {
+    let keys = description.wireguard.iter().flat_map(|it| [Some(it.public_key), it.next_key]);
+    keys.flatten().any(|key| key_holder(state, node, key).is_some())
+        || name_holder(state, node, (&description.hostname, addr), now).is_some()
+}
+
+fn wireguard(node: &Node) -> Option<&WireGuardDescription> {
+    node.description.as_ref()?.wireguard.as_ref()
+}

@@ -1,0 +1,126 @@
+//! The credentials of repositories, and who may have them.
+//!
+//! Workers get the credentials of their volumes' repositories. The repository of the cluster's state holds the key of
+//! the authority and all secrets, so it shares neither its location nor its password with one of those.
+
+use super::state::State;
+use shoal_model::Secret;
+use shoal_model::secret::SecretKind;
+use shoal_model::volume::credentials::{
+    Credentials, InvalidCredentials, PASSWORD, SSH_KNOWN_HOSTS,
+};
+use shoal_model::volume::place::{Place, PlaceError, is_same_place};
+use shoal_model::volume::{Repository, Source};
+
+const WHY_APART: &str =
+    "workers can open the backups of volumes, and those of the cluster hold its keys";
+
+/// Why a repository can't be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RepositoryError {
+    #[error("invalid location of a repository: {why}")]
+    Location { why: PlaceError },
+    #[error(
+        "secret `{shown}` does not exist: create it with a line {PASSWORD}=…, by `shoal secret create \
+         {shown} FILE`"
+    )]
+    NoSecret { shown: String },
+    #[error("secret `{shown}` can't open a repository: {why}")]
+    Credentials { shown: String, why: InvalidCredentials },
+    #[error(
+        "secret `{secret}` can't open an SFTP repository: it needs a line {SSH_KNOWN_HOSTS}=… from \
+         `ssh-keyscan`, and then a private key"
+    )]
+    NoSshKey { secret: String },
+    #[error(
+        "`{location}` can't hold both volumes and the cluster's state: {WHY_APART}: use another location"
+    )]
+    SameLocation { location: String },
+    #[error(
+        "secret `{of_volume}` of a volume and secret `{of_cluster}` of the cluster's state have the same password: {WHY_APART}: use \
+         a secret with another {PASSWORD}"
+    )]
+    SamePassword { of_volume: String, of_cluster: String },
+}
+
+impl State {
+    /// The credentials that a node may have for the repository of a volume.
+    ///
+    /// # Errors
+    /// The location or the secret is wrong.
+    pub fn volume_credentials(
+        &self,
+        repository: &Repository,
+    ) -> Result<Credentials, RepositoryError> {
+        let credentials = self.credentials_of(repository)?;
+        match self.cluster().and_then(|cluster| cluster.backup_policy.as_ref()) {
+            Some(policy) => self.keep_apart(&policy.repository, repository).map(|()| credentials),
+            None => Ok(credentials),
+        }
+    }
+
+    /// The credentials of any repository. They are for a manager alone.
+    ///
+    /// # Errors
+    /// The location or the secret is wrong.
+    pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, RepositoryError> {
+        let place = Place::parse(&repository.location);
+        let place = place.map_err(|why| RepositoryError::Location { why })?;
+        let credentials = self.credentials_in(&repository.secret)?;
+        let secret = &repository.secret;
+        let has_ssh =
+            credentials.ssh_key.is_some() && credentials.variables.0.contains_key(SSH_KNOWN_HOSTS);
+        if matches!(place, Place::Sftp { .. }) && !has_ssh {
+            return Err(RepositoryError::NoSshKey { secret: secret.clone() });
+        }
+        Ok(credentials)
+    }
+
+    /// Whether the cluster's state may go to `own`.
+    pub fn check_cluster_repository(&self, own: &Repository) -> Result<(), RepositoryError> {
+        self.credentials_of(own)?;
+        let declared = self.services().flat_map(|service| service.spec.volumes.values());
+        let policies = self.volumes().map(|it| &it.policy).chain(declared);
+        let restored =
+            self.volumes().filter_map(|volume| match &volume.status.operation.as_ref()?.source {
+                Source::Backup { repository, .. } => Some(repository),
+                Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
+            });
+        let written = policies.filter_map(|policy| Some(&policy.backup.as_ref()?.repository));
+        written.chain(restored).try_for_each(|other| self.keep_apart(own, other))
+    }
+
+    fn keep_apart(&self, cluster: &Repository, volume: &Repository) -> Result<(), RepositoryError> {
+        if is_same_place(&cluster.location, &volume.location) {
+            return Err(RepositoryError::SameLocation { location: volume.location.clone() });
+        }
+        let password = |repository: &Repository| {
+            self.credentials_in(&repository.secret).ok()?.variables.0.remove(PASSWORD)
+        };
+        if cluster.secret == volume.secret
+            || password(cluster).is_some_and(|it| Some(it) == password(volume))
+        {
+            return Err(RepositoryError::SamePassword {
+                of_volume: volume.secret.clone(),
+                of_cluster: cluster.secret.clone(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether `data` would give a secret that opens repositories another password, or none.
+    pub fn changes_backup_password(&self, secret: &Secret, data: &[u8]) -> bool {
+        let password = |data: &[u8]| Credentials::parse(data).ok()?.variables.0.remove(PASSWORD);
+        password(&secret.newest.data.0).is_some_and(|old| Some(old) != password(data))
+            && self.backup_secret_user(secret).is_some()
+    }
+
+    fn credentials_in(&self, name: &str) -> Result<Credentials, RepositoryError> {
+        let shown = || name.escape_debug().to_string();
+        let secret = self
+            .secret_by_name(SecretKind::Secret, name)
+            .ok_or_else(|| RepositoryError::NoSecret { shown: shown() })?;
+        Credentials::parse(&secret.newest.data.0)
+            .map_err(|why| RepositoryError::Credentials { shown: shown(), why })
+    }
+}

@@ -1,0 +1,271 @@
+//! Routes. They are written in services, or made by Traefik's labels, and found by host and path.
+
+use super::change::{Change, Entity};
+use super::indexes::{Indexes, LazyTranslation};
+use super::rules::invalid;
+use super::state::State;
+use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::route::{Host, PathPrefix, RouteKey, RouteSpec};
+use shoal_model::secret::SecretKind;
+use shoal_model::traefik::{LabelRoute, TraefikSettings};
+use shoal_model::{ClusterSpec, Secret, Service, ServiceId, ServiceSpec};
+use shoal_traefik::{Input, MadeRoute, OwnRoute, Source, Translation};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A route that is in force.
+#[derive(Debug, Clone, Copy)]
+pub struct Route<'a> {
+    pub service: &'a Service,
+    pub spec: &'a RouteSpec,
+    /// Traefik's labels made it.
+    pub from_labels: bool,
+    /// The router for whose sake the route refuses every request.
+    pub closed_by: Option<&'a LabelRoute>,
+}
+
+pub(crate) fn add(service: &Service, indexes: &mut Indexes) {
+    for route in &service.spec.routes {
+        indexes.routes.insert((route.key.clone(), service.id), Arc::new(route.clone()));
+    }
+    if let Some(source) = Source::of_service(service.id, &service.spec) {
+        indexes.label_sources.insert(service.id, Arc::new(source));
+    }
+    if is_routed(service) {
+        indexes.services_routed.insert(service.id);
+        indexes.translation = LazyTranslation::default();
+    }
+}
+
+pub(crate) fn remove(service: &Service, indexes: &mut Indexes) {
+    for route in &service.spec.routes {
+        indexes.routes.remove(&(route.key.clone(), service.id));
+    }
+    indexes.label_sources.remove(&service.id);
+    if indexes.services_routed.remove(&service.id).is_some() {
+        indexes.translation = LazyTranslation::default();
+    }
+}
+
+fn is_routed(service: &Service) -> bool {
+    !service.spec.routes.is_empty() || service.spec.has_traefik_labels()
+}
+
+/// Whether both versions have the same routes, and mean the same to the labels of other services.
+pub(crate) fn is_indexed_alike(service: &Service, before: &Service) -> bool {
+    let new = &service.spec;
+    let old = &before.spec;
+    service.pending_delete == before.pending_delete
+        && new.name == old.name
+        && new.routes == old.routes
+        && new.labels == old.labels
+        && new.task.container.labels == old.task.container.labels
+        && new.task.node_network == old.task.node_network
+}
+
+pub(crate) fn has_same_settings(new: &ClusterSpec, old: &ClusterSpec) -> bool {
+    new.traefik_labels == old.traefik_labels && new.traefik == old.traefik
+}
+
+/// No other spec has one of the service's routes, and their secrets exist.
+///
+/// Labels play no part here: how they are read may change with a release, and all managers must reject the same entries.
+pub(crate) fn check(state: &State, service: &Service) -> Result<(), Rejection> {
+    for route in service.spec.routes.iter().filter(|_| !service.pending_delete) {
+        let holder = state.own_route(&route.key);
+        if let Some(holder) = holder.filter(|holder| holder.service.id != service.id) {
+            return Err(Rejection::NameTaken {
+                kind: "route of service".to_owned(),
+                name: route.key.to_string(),
+                holder: holder.service.spec.name.clone(),
+            });
+        }
+        if route.basic_auth.is_some() && state.route_secret(route).is_none() {
+            return Err(invalid(ObjectKey::Service(service.id), "a route's secret does not exist"));
+        }
+    }
+    Ok(())
+}
+
+impl State {
+    /// Whether Traefik's labels make routes.
+    pub fn reads_traefik_labels(&self) -> bool {
+        self.traefik_settings().is_some()
+    }
+
+    /// `None` unless the cluster reads the labels.
+    pub fn traefik_settings(&self) -> Option<&TraefikSettings> {
+        let spec = &self.cluster()?.spec;
+        spec.traefik_labels.then_some(&spec.traefik)
+    }
+
+    /// Whether the cluster reads this config as a file of Traefik.
+    pub fn is_traefik_file(&self, secret: &Secret) -> bool {
+        secret.spec.kind == SecretKind::Config
+            && self
+                .traefik_settings()
+                .is_some_and(|found| found.configs.contains(&secret.spec.name))
+    }
+
+    /// What Traefik's labels come to. It is empty unless the cluster reads them.
+    pub fn translation(&self) -> &Translation {
+        self.indexes.translation.0.get_or_init(|| {
+            let settings = self.traefik_settings();
+            settings.map(|settings| self.translation_with(settings, None)).unwrap_or_default()
+        })
+    }
+
+    /// What the labels would come to with these settings, and with the `changed` spec in place of its service's.
+    pub fn translation_with(
+        &self,
+        settings: &TraefikSettings,
+        changed: Option<&ServiceSpec>,
+    ) -> Translation {
+        let changed = changed.map(|spec| (self.id_for(spec), spec));
+        let is_kept = |id: ServiceId| changed.is_none_or(|(other, _)| other != id);
+        // Validation keeps these configs present and readable. Their routers may close paths, so nothing opens without them.
+        let files = settings.configs.iter().map(|name| {
+            let config = self.secret_by_name(SecretKind::Config, name)?;
+            Source::of_file(name, &config.spec.labels, &config.newest.data.0).ok()
+        });
+        let Some(mut fresh) = files.collect::<Option<Vec<_>>>() else {
+            return Translation::default();
+        };
+        fresh.extend(changed.and_then(|(id, spec)| Source::of_service(id, spec)));
+        let stored = self.indexes.label_sources.iter().filter(|(id, _)| is_kept(**id));
+        let sources = stored.map(|(_, source)| &**source).chain(&fresh).collect();
+
+        let routed = self.services_routed().filter(|service| is_kept(service.id));
+        let specs = routed.map(|service| (service.id, &service.spec)).chain(changed);
+        let own_routes = specs.flat_map(|(service_id, owner)| {
+            owner.routes.iter().map(move |spec| OwnRoute {
+                service_id,
+                service_name: &owner.name,
+                spec,
+            })
+        });
+        shoal_traefik::translate(&Input { settings, sources, own_routes: own_routes.collect() })
+    }
+
+    /// The id of the service with the spec's name, or one that no service has.
+    pub fn id_for(&self, spec: &ServiceSpec) -> ServiceId {
+        self.service_by_name(&spec.name).map_or(ServiceId::MAX, |service| service.id)
+    }
+
+    /// The services with routes or with labels for Traefik, unless they are being removed.
+    pub fn services_routed(&self) -> impl Iterator<Item = &Service> {
+        self.indexes.services_routed.iter().filter_map(|id| Some(&**self.service(*id)?))
+    }
+
+    /// Whether the change may have altered what the labels come to, for any of [`Self::services_routed`].
+    pub fn concerns_labels(&self, change: &Change) -> bool {
+        let is_input = |entity: &Entity| match entity {
+            Entity::Service(service) => self.reads_traefik_labels() && is_routed(service),
+            Entity::Secret(secret) => self.is_traefik_file(secret),
+            _ => false,
+        };
+        match (&change.before, &change.after) {
+            (Some(Entity::Cluster(old)), Some(Entity::Cluster(new))) => {
+                !has_same_settings(&new.spec, &old.spec)
+            }
+            (Some(Entity::Service(old)), Some(Entity::Service(new)))
+                if is_indexed_alike(new, old) =>
+            {
+                false
+            }
+            (before, after) => before.iter().chain(after).any(is_input),
+        }
+    }
+
+    /// All routes that serve: those of specs, and then those of labels.
+    pub fn routes(&self) -> impl Iterator<Item = Route<'_>> {
+        self.routes_and_closed().filter(|route| route.closed_by.is_none())
+    }
+
+    /// As [`Self::routes`], with those that only refuse.
+    pub fn routes_and_closed(&self) -> impl Iterator<Item = Route<'_>> {
+        let labelled = self.translation().routes.values().filter_map(|made| self.labelled(made));
+        self.own_routes().chain(labelled)
+    }
+
+    /// The routes that the specs of services have.
+    pub fn own_routes(&self) -> impl Iterator<Item = Route<'_>> {
+        self.indexes.routes.iter().filter_map(|((_, id), spec)| self.own(*id, spec))
+    }
+
+    /// The route with exactly this key, even a closed one.
+    pub fn route(&self, key: &RouteKey) -> Option<Route<'_>> {
+        self.own_route(key).or_else(|| self.labelled(self.translation().routes.get(key)?))
+    }
+
+    /// The route of a spec with exactly this host and path.
+    pub fn own_route(&self, key: &RouteKey) -> Option<Route<'_>> {
+        let mut found = self.indexes.routes.range((key.clone(), ServiceId::MIN)..);
+        let ((_, id), spec) = found.next().filter(|((found, _), _)| found == key)?;
+        self.own(*id, spec)
+    }
+
+    /// The routes of a host, closed ones too.
+    pub fn routes_of_host<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = Route<'a>> {
+        let first = RouteKey::new(host.clone(), PathPrefix::default());
+        let own = self.indexes.routes.range((first.clone(), ServiceId::MIN)..);
+        let own = own.take_while(move |((key, _), _)| key.host == *host);
+        let made = self.translation().routes.range(first..);
+        let made = made.take_while(move |(key, _)| key.host == *host);
+        own.filter_map(|((_, id), spec)| self.own(*id, spec))
+            .chain(made.filter_map(|(_, made)| self.labelled(made)))
+    }
+
+    /// The routes that lead to a service: those of its spec, and those of Traefik's labels.
+    pub fn routes_of(&self, id: ServiceId) -> impl Iterator<Item = Route<'_>> {
+        self.routes_and_closed_of(id).filter(|route| route.closed_by.is_none())
+    }
+
+    /// As [`Self::routes_of`], with the closed routes that keep requests from the service.
+    pub fn routes_and_closed_of(&self, id: ServiceId) -> impl Iterator<Item = Route<'_>> {
+        let live = self.service(id).filter(|service| !service.pending_delete);
+        let own = live.into_iter().flat_map(|service| &service.spec.routes);
+        let labelled = self.translation().routes_of(id).filter_map(|made| self.labelled(made));
+        own.filter_map(move |spec| self.own(id, spec)).chain(labelled)
+    }
+
+    /// The closed routers of a service, and those of others that close a part of its routes.
+    pub fn closed_label_routes(&self, id: ServiceId) -> BTreeSet<&LabelRoute> {
+        let translation = self.translation();
+        let own = translation.reports_of(id).filter(|report| !report.state.is_open());
+        own.chain(translation.routes_of(id).filter_map(|made| made.closed_by.as_ref())).collect()
+    }
+
+    /// The secret with the users of a route.
+    pub fn route_secret(&self, route: &RouteSpec) -> Option<&Secret> {
+        self.secret_by_name(SecretKind::Secret, route.basic_auth.as_deref()?)
+    }
+
+    /// The config with a page that a route names.
+    pub fn route_page(&self, name: &str) -> Option<&Secret> {
+        self.secret_by_name(SecretKind::Config, name)
+    }
+
+    /// The routes of specs whose users are in the secret, or whose page is in the config.
+    pub fn route_secret_users<'a>(&'a self, secret: &'a Secret) -> impl Iterator<Item = Route<'a>> {
+        let is_user = move |route: &Route<'_>| {
+            let pages = route.spec.options.page_configs().filter_map(|name| self.route_page(name));
+            pages.chain(self.route_secret(route.spec)).any(|used| used.id == secret.id)
+        };
+        self.own_routes().filter(is_user)
+    }
+
+    fn own<'a>(&'a self, id: ServiceId, spec: &'a RouteSpec) -> Option<Route<'a>> {
+        Some(Route { service: self.service(id)?, spec, from_labels: false, closed_by: None })
+    }
+
+    fn labelled<'a>(&'a self, made: &'a MadeRoute) -> Option<Route<'a>> {
+        let service = self.service(made.service_id)?;
+        Some(Route {
+            service,
+            spec: &made.spec,
+            from_labels: true,
+            closed_by: made.closed_by.as_ref(),
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! Create, update and remove: the steps that all kinds share, and the rules that each kind adds.
+//!
+//! The order of the checks decides which rejection an entry gets, so it must be the same in every version.
+
+use super::state::{State, Stored};
+use super::transaction::Transaction;
+use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::{Author, Version};
+use std::sync::Arc;
+
+/// The rules of one kind. Keys, versions and unique names are checked for every kind.
+pub(crate) trait Rules: Stored {
+    /// Why the object may not replace `before`: a field differs that can never change.
+    fn forbidden_change(&self, _before: &Self) -> Option<&'static str> {
+        None
+    }
+
+    /// Checks the object against the rest of the store. `before` is `None` for a new object.
+    fn check(&self, _state: &State, _before: Option<&Self>) -> Result<(), Rejection> {
+        Ok(())
+    }
+
+    /// Checks an update against what its command has written so far.
+    fn check_update(
+        &self,
+        _transaction: &Transaction<'_>,
+        _before: &Self,
+    ) -> Result<(), Rejection> {
+        Ok(())
+    }
+
+    /// The objects that are removed in the same entry when this one replaces `before`. Their own rules are not asked.
+    fn ended_by_update(&self, _state: &State, _before: &Self) -> Vec<ObjectKey> {
+        Vec::new()
+    }
+
+    /// Swaps large parts for equal ones that the store already holds.
+    fn share_memory(&mut self, _state: &State, _before: Option<&Self>) {}
+
+    /// Records the user who writes the object, for the kinds that keep that.
+    fn sign(&mut self, _author: &Arc<Author>, _before: Option<&Self>) {}
+
+    /// Why the object can't be removed now.
+    fn removal_obstacle(&self, _state: &State) -> Option<&'static str> {
+        None
+    }
+
+    /// Clears the references of other objects to this one, just before it is removed.
+    fn release(&self, _transaction: &mut Transaction<'_>) {}
+}
+
+impl Transaction<'_> {
+    pub(crate) fn create<T: Rules>(&mut self, object: &T) -> Result<(), Rejection> {
+        if T::table(self.state).get(object.id()).is_some() {
+            return Err(Rejection::Exists(object.key()));
+        }
+        let object = checked_copy(self, object, None)?;
+        self.insert(object);
+        Ok(())
+    }
+
+    pub(crate) fn update<T: Rules>(&mut self, object: &T) -> Result<(), Rejection> {
+        let key = object.key();
+        let before: &T = T::table(self.state).get(object.id()).ok_or(Rejection::NotFound(key))?;
+        check_version(key, object.meta().version, before.meta().version)?;
+        if let Some(reason) = object.forbidden_change(before) {
+            return Err(invalid(key, reason));
+        }
+        let mut object = checked_copy(self, object, Some(before))?;
+        object.check_update(self, before)?;
+        *object.meta_mut() = *before.meta();
+        let ended = object.ended_by_update(self.state, before);
+        self.replace(object);
+        for key in ended {
+            self.delete(key);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove<T: Rules>(
+        &mut self,
+        key: ObjectKey,
+        version: Option<Version>,
+    ) -> Result<(), Rejection> {
+        let object = Arc::clone(T::table(self.state).by_key(key).ok_or(Rejection::NotFound(key))?);
+        if let Some(expected) = version {
+            check_version(key, expected, object.meta().version)?;
+        }
+        if let Some(reason) = object.removal_obstacle(self.state) {
+            return Err(invalid(key, reason));
+        }
+        object.release(self);
+        self.delete(key);
+        Ok(())
+    }
+}
+
+fn checked_copy<T: Rules>(
+    transaction: &Transaction<'_>,
+    object: &T,
+    before: Option<&T>,
+) -> Result<T, Rejection> {
+    let state: &State = transaction.state;
+    if let Some(name) = object.unique_name()
+        && let Some(holder) = T::table(state).by_name(name)
+        && holder.id() != object.id()
+    {
+        return Err(Rejection::NameTaken {
+            kind: T::KIND.to_owned(),
+            name: name.text.to_owned(),
+            holder: holder.key().id_text(),
+        });
+    }
+    object.check(state, before)?;
+    let mut object = object.clone();
+    object.share_memory(state, before);
+    if let Some(author) = &transaction.author {
+        object.sign(author, before);
+    }
+    Ok(object)
+}
+
+pub(crate) fn check_version(
+    key: ObjectKey,
+    expected: Version,
+    found: Version,
+) -> Result<(), Rejection> {
+    if expected == found {
+        return Ok(());
+    }
+    Err(Rejection::Stale { key, expected, found })
+}
+
+pub(crate) fn invalid(key: ObjectKey, reason: impl ToString) -> Rejection {
+    Rejection::Invalid { key, reason: reason.to_string() }
+}
+
+pub(crate) fn within<E>(
+    key: ObjectKey,
+    bytes: Result<usize, E>,
+    bytes_max: usize,
+) -> Result<(), Rejection> {
+    match bytes {
+        Ok(bytes) if bytes <= bytes_max => Ok(()),
+        Ok(bytes) => {
+            Err(invalid(key, format!("its spec is {bytes} bytes; at most {bytes_max} are allowed")))
+        }
+        Err(_) => Err(invalid(key, "its spec can't be encoded")),
+    }
+}

@@ -1,0 +1,41 @@
+//! Tracks the version at which each node and service got its current spec.
+//!
+//! Every change of status gives an object a new version. A user who writes a spec has lost nothing by those changes,
+//! so the write is accepted. This is local knowledge and `apply` never reads it. Without it, as after a snapshot, only
+//! the newest version is accepted.
+
+use super::change::{Change, Entity};
+use shoal_model::Version;
+use shoal_model::command::ObjectKey;
+use std::collections::BTreeMap;
+
+/// Holds only objects whose last change left the spec as it was.
+#[derive(Debug, Default)]
+pub(crate) struct SpecVersions(BTreeMap<ObjectKey, Version>);
+
+impl SpecVersions {
+    pub(crate) fn note(&mut self, change: &Change) {
+        let unchanged_since = match (&change.before, &change.after) {
+            (Some(Entity::Node(old)), Some(Entity::Node(new))) => {
+                (old.spec == new.spec).then_some(old.meta.version)
+            }
+            (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
+                let same = old.spec == new.spec && old.previous_spec == new.previous_spec;
+                // The user's spec does not overwrite the autoscaler's count, so a change of that is no conflict.
+                let scaling = &new.automation.scaling;
+                let is_autoscaled = scaling.is_some() && *scaling != old.automation.scaling;
+                (same || is_autoscaled).then_some(old.meta.version)
+            }
+            _ => None,
+        };
+        if let Some(version) = unchanged_since {
+            self.0.entry(change.key).or_insert(version);
+        } else {
+            self.0.remove(&change.key);
+        }
+    }
+
+    pub(crate) fn same_spec(&self, key: ObjectKey, read: Version, stored: Version) -> bool {
+        read == stored || self.0.get(&key).is_some_and(|since| (*since..stored).contains(&read))
+    }
+}

@@ -1,0 +1,97 @@
+//! The writes of one entry, recorded so that they can be reported or undone.
+
+use super::change::{Change, Entity};
+use super::state::{State, Stored};
+use shoal_model::command::{Command, ObjectKey};
+use shoal_model::{Author, Meta, Timestamp, Version};
+use std::sync::Arc;
+
+/// An entry that is being applied. It changes the state in place, so that entries which are applied in a row copy no
+/// more than they touch together.
+pub(crate) struct Transaction<'a> {
+    pub(crate) state: &'a mut State,
+    version: Version,
+    pub(crate) time: Timestamp,
+    pub(crate) author: Option<Arc<Author>>,
+    /// Every object that was touched, as it was before that; one that was touched again is there again.
+    touched: Vec<(ObjectKey, Option<Entity>)>,
+}
+
+impl<'a> Transaction<'a> {
+    pub(crate) fn new(state: &'a mut State, version: Version, command: &Command) -> Self {
+        let time = command.time;
+        let author = command.author.clone();
+        Self { state, version, time, author, touched: Vec::new() }
+    }
+
+    /// Writes a new object.
+    pub(crate) fn insert<T: Stored>(&mut self, mut object: T) {
+        object.meta_mut().created_at = self.time;
+        self.replace(object);
+    }
+
+    /// Writes a changed copy of a stored object.
+    pub(crate) fn replace<T: Stored>(&mut self, mut object: T) {
+        *object.meta_mut() =
+            Meta { version: self.version, updated_at: self.time, ..*object.meta() };
+        let key = object.key();
+        let mut entity = object.into_entity();
+        self.state.keep_stack(&mut entity);
+        let before = self.state.put(entity);
+        self.touched.push((key, before));
+    }
+
+    /// Changes an object in place. An unknown object and an empty change are ignored.
+    pub(crate) fn change<T: Stored>(&mut self, id: T::Id, change: impl FnOnce(&mut T)) {
+        let Some(before) = T::table(self.state).get(id) else {
+            return;
+        };
+        let mut object = T::clone(before);
+        change(&mut object);
+        if object != **before {
+            self.replace(object);
+        }
+    }
+
+    /// Whether this command has touched the object. Versions can't show that: the commands of an entry share one.
+    pub(crate) fn has_touched(&self, key: ObjectKey) -> bool {
+        self.touched.iter().any(|(touched, _)| *touched == key)
+    }
+
+    pub(crate) fn delete(&mut self, key: ObjectKey) {
+        let before = self.state.delete(key);
+        self.touched.push((key, before));
+    }
+
+    pub(crate) fn commit(mut self, changes: &mut Vec<Change>) {
+        let originals = self.originals().into_iter().map(|(key, before)| Change {
+            key,
+            before,
+            after: self.state.get(key),
+            author: self.author.clone(),
+        });
+        changes
+            .extend(originals.filter(|change| change.before.is_some() || change.after.is_some()));
+    }
+
+    /// Puts back every object that was touched. All of them are taken out first: a name that went from one to another
+    /// must not be freed by the one that has it now after the one that had it has it again.
+    pub(crate) fn undo(mut self) {
+        let originals = self.originals();
+        for (key, _) in &originals {
+            self.state.delete(*key);
+        }
+        for original in originals.into_iter().filter_map(|(_, original)| original) {
+            self.state.put(original);
+        }
+    }
+
+    /// Every object that was touched, as it was before the entry, by key.
+    fn originals(&mut self) -> Vec<(ObjectKey, Option<Entity>)> {
+        let mut touched = std::mem::take(&mut self.touched);
+        // Both keep the order of items with the same key: the first is the original.
+        touched.sort_by_key(|(key, _)| *key);
+        touched.dedup_by_key(|(key, _)| *key);
+        touched
+    }
+}

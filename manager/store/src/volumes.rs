@@ -1,0 +1,150 @@
+//! What the store knows about volumes and their tasks.
+
+use super::change::Entity;
+use super::state::State;
+use shoal_model::secret::SecretKind;
+use shoal_model::spec::OnPartition;
+use shoal_model::volume::{Repository, Source, VolumePolicy, VolumeStatus};
+use shoal_model::{
+    Node, NodeId, NodeState, Secret, Service, Task, TaskId, TaskState, Volume, VolumeId,
+};
+use std::sync::Arc;
+
+impl State {
+    /// The tasks that have the volume and are not known to have ended.
+    pub fn volume_tasks(&self, id: VolumeId) -> impl Iterator<Item = &Arc<Task>> {
+        let found = self.indexes.tasks_by_volume.range((id, TaskId::MIN)..=(id, TaskId::MAX));
+        found.filter_map(|(_, task)| self.task(*task))
+    }
+
+    /// A task that holds its node and uses the volume there.
+    pub fn volume_user(&self, volume: &Volume) -> Option<&Arc<Task>> {
+        self.volume_tasks(volume.id).next()
+    }
+
+    /// The tasks that show what the volume's services ask for: the newest of each bound slot if it mounts the volume,
+    /// whether it runs or not, and those of global services.
+    pub fn volume_claimants(&self, volume: &Volume) -> Vec<(&Service, &Task)> {
+        let newest = volume.bound_slots.iter().filter_map(|slot| {
+            // A task that is wanted is newer than all that are not, even if a clock was set back in between.
+            self.tasks_by_slot(*slot).max_by_key(|task| {
+                (task.desired <= TaskState::Running, task.meta.created_at, task.id)
+            })
+        });
+        let tasks = newest.chain(self.volume_tasks(volume.id).filter(|task| task.slot == 0));
+        let mounting = tasks.filter(|task| task.spec.mount_of(&volume.name).is_some());
+        let served = mounting.filter_map(|task| Some((&**self.service(task.service_id)?, &**task)));
+        served.filter(|(service, _)| !service.pending_delete).collect()
+    }
+
+    /// The volumes that a task was given.
+    pub fn volumes_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Arc<Volume>> {
+        task.volumes.iter().filter_map(|used| self.volume(used.volume_id))
+    }
+
+    /// Whether a volume of the task asks for automatic failover, and so for the task's fence.
+    pub fn fails_over(&self, task: &Task) -> bool {
+        self.volumes_of(task).any(|volume| volume.failover_within().is_some())
+    }
+
+    /// What the service asks for the task on its node, apart from the failover of volumes.
+    pub fn own_on_partition(&self, service: &Service, task: &Task) -> OnPartition {
+        let node = task.node_id.and_then(|id| self.node(id));
+        service.spec.on_partition_with(node.map_or(&[][..], |node| node.volume_plugins()))
+    }
+
+    /// The node, if the leader hears from it.
+    pub fn ready_node(&self, id: NodeId) -> Option<&Node> {
+        self.node(id).map(|node| &**node).filter(|node| node.status.state == NodeState::Ready)
+    }
+
+    /// The nodes that have data which no record accounts for, or owe their report about it.
+    pub fn nodes_with_data(&self) -> impl Iterator<Item = &Node> {
+        self.indexes.nodes_with_data.iter().filter_map(|id| self.node(*id)).map(|node| &**node)
+    }
+
+    /// The volumes that the node holds, or of which it is [a guest](Volume::guests).
+    pub fn volumes_concerning(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        self.volumes_by_node(node).chain(self.volumes_visiting(node))
+    }
+
+    fn volumes_visiting(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
+        let found =
+            self.indexes.volumes_by_guest.range((node, VolumeId::MIN)..=(node, VolumeId::MAX));
+        found.filter_map(|(_, id)| self.volume(*id)).filter(move |volume| volume.node_id != node)
+    }
+
+    /// The volume of another holder that has this name on the node: it is on its way there, or the node has not set its
+    /// former data aside yet. A new volume of that name would be overwritten, or would mount that old data.
+    pub fn name_rival(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
+        self.volumes_visiting(node).filter(|volume| volume.name == name).find(|volume| {
+            volume.status.operation.as_ref().is_some_and(|operation| operation.target == node)
+                || volume
+                    .status
+                    .former
+                    .iter()
+                    .any(|former| former.node_id == node && former.aside_as.is_none())
+        })
+    }
+
+    /// The volume that keeps tasks from mounting this name on the node for now.
+    pub fn mount_obstacle(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
+        match self.volume_by_name(node, name) {
+            Some(volume) => volume.is_closed().then_some(volume),
+            None => self.name_rival(node, name),
+        }
+    }
+
+    /// A node of the cluster that still has data of an earlier epoch under the volume's name.
+    pub fn unsettled_node(&self, volume: &Volume) -> Option<NodeId> {
+        let unsettled = volume.status.former.iter().filter(|former| former.aside_as.is_none());
+        unsettled.map(|former| former.node_id).find(|id| self.node(*id).is_some())
+    }
+
+    /// Gives the volume another holder, past every rule. This is only for a forecast's copy of the store, where no node
+    /// would take the steps of an operation.
+    pub fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
+        let moved = Volume { node_id, status: VolumeStatus::default(), ..volume.clone() };
+        self.put(Entity::Volume(Arc::new(moved)));
+    }
+
+    /// Why the managers can't forget the volume now.
+    pub(crate) fn volume_removal_obstacle(&self, volume: &Volume) -> Option<&'static str> {
+        let target =
+            volume.status.operation.as_ref().and_then(|operation| self.node(operation.target));
+        let user = self.volume_user(volume).map(|_| "a task uses the volume");
+        user.or(target.map(|_| "an operation on its data is under way"))
+            .or(self.unsettled_node(volume).map(|_| "a node has not set its old data aside"))
+    }
+
+    /// What needs the secret to open a repository, in words for the user.
+    pub fn backup_secret_user(&self, secret: &Secret) -> Option<String> {
+        let opens = |repository: &Repository| {
+            secret.spec.kind == SecretKind::Secret && repository.secret == secret.spec.name
+        };
+        let in_policy = |policy: &VolumePolicy| {
+            policy.backup.as_ref().is_some_and(|backup| opens(&backup.repository))
+        };
+        let in_restore = |volume: &Volume| {
+            let source = volume.status.operation.as_ref().map(|operation| &operation.source);
+            matches!(source, Some(Source::Backup { repository, .. }) if opens(repository))
+        };
+        if let Some(volume) =
+            self.volumes().find(|volume| in_policy(&volume.policy) || in_restore(volume))
+        {
+            let name = &volume.name;
+            return Some(format!("volume `{name}`: run `shoal volume backup {name} --off` first"));
+        }
+        let mut services = self.services().filter(|it| !it.pending_delete);
+        if let Some(service) = services.find(|service| service.spec.volumes.values().any(in_policy))
+        {
+            return Some(format!(
+                "the volumes of service `{}`: change it first",
+                service.spec.name
+            ));
+        }
+        let own = self.cluster()?.backup_policy.as_ref()?;
+        opens(&own.repository)
+            .then(|| "the cluster's state: change `shoal swarm backup` first".to_owned())
+    }
+}
