@@ -50,16 +50,9 @@
 //! * `netfeed` sends each node its part of the network state, and tracks which version all nodes have applied. It
 //!   stores nothing, and its work does not grow with the number of nodes times the number of services. The updates that
 //!   a node receives always add up to the full `netfeed::view`.
-//! * `entrance_checks` keeps the set of ingress nodes that are in service, by the rules in `shoal_rules::entrance`. It asks
-//!   nothing and writes nothing until a user has set up something that follows this set, or a load balancer shows up.
 //! * `images` knows which node has which image. It decides who may get an image, who fetches it from the registry,
 //!   which copies stay, and what a local prune must leave. It stores nothing, and the bytes of images never pass
 //!   through it.
-//!
-//! # Floating addresses
-//!
-//! `floating` gives the ingress nodes their orders about floating addresses, and has a provider assign those that need it.
-//! A new holder is stored before anybody hears of it, and each order follows a check that this manager still leads.
 //!
 //! # Volumes
 //!
@@ -70,22 +63,19 @@
 //!
 //! * `ca_server` issues the certificates of nodes and replaces the cluster's root. `role_manager` promotes and demotes
 //!   nodes. Each pass of theirs reads the store and Raft's membership again.
-//! * `certificates` gets the certificates of routes. Each step of an order is stored before the authority learns of it.
-//!   A new leader therefore continues the order, and still knows how long it must wait before the next attempt.
+//!
+//! # The entrance
+//!
+//! * `entrance` has the loops that lead visitors to the ingress nodes: their checks, floating
+//!   addresses, DNS records and the certificates of routes.
 //! * [`providers`] reads and changes records in the user's DNS zones, and calls Hetzner's Cloud API. It is the only code
 //!   that sends a provider's token, and it keeps the providers' limits of requests.
-//!
-//! # DNS records
-//!
-//! `records` keeps the records of the routes' names in line with the nodes in service. It stores its claim on an address
-//! before it asks the provider to add it, and touches no record that it has not claimed.
 //!
 //! # Reporting trouble
 //!
 //! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the conditions that
 //!   last. Each manager detects a lost quorum by itself, because there is no leader then. Conditions only inform: no
 //!   decision depends on one. Text from another program goes into a condition's quote, and never into its reason.
-//! * `ingress_checks` asks ingress nodes whether their ports are open and their tasks answer. Conditions follow from that.
 //! * `events` has the one mapping from the changes of the store to events.
 //! * `alerts` sends conditions to receivers. A message is stored before it is sent: in Raft, or in the file
 //!   `raft/alerts` if the quorum is lost. Nothing else waits for a receiver. The path of a receiver's URL may be a
@@ -95,17 +85,14 @@
 mod alerts;
 pub mod automation;
 pub mod ca_server;
-mod certificates;
 pub mod claims;
 pub mod conditions;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
-mod entrance_checks;
+mod entrance;
 pub mod events;
-mod floating;
 mod images;
-mod ingress_checks;
 mod issuer;
 pub mod judgements;
 pub mod loops;
@@ -114,7 +101,6 @@ pub mod netfeed;
 pub mod nodes;
 pub mod providers;
 mod quorum;
-mod records;
 pub mod registries;
 pub mod role_manager;
 mod runner;

@@ -448,15 +448,17 @@ impl ManagerHandle {
         let connector = Arc::clone(&parts.connector);
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
         if let Some(sources) = &parts.sources {
-            let floating = crate::floating::run(parts.context.clone(), sources.nodes.clone());
+            let floating =
+                crate::entrance::floating::run(parts.context.clone(), sources.nodes.clone());
             parts.tasks.spawn(floating.boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
             parts.tasks.spawn(
-                crate::ingress_checks::run(parts.context.clone(), sources.nodes.clone()).boxed(),
+                crate::entrance::reachability::run(parts.context.clone(), sources.nodes.clone())
+                    .boxed(),
             );
         }
         let nodes = self.nodes().cloned();
-        parts.tasks.spawn(crate::entrance_checks::run(parts.context.clone(), nodes).boxed());
+        parts.tasks.spawn(crate::entrance::in_service::run(parts.context.clone(), nodes).boxed());
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();

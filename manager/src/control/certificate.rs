@@ -1,7 +1,7 @@
 //! Certificates and their settings. No answer holds a key.
 
 use super::handler::{Call, Handler};
-use crate::certificates::{check_settings, issuers_write, rotate};
+use crate::entrance::certificates::{check_settings, issuers_write, rotate};
 use shoal_model::certificate::{Certificate, Challenge, Issuers, Source};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{

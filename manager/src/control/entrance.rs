@@ -19,7 +19,7 @@ impl Handler for GetEntrance {
 impl Handler for ChangeEntrance {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         if let EntranceChange::PutFloating { mover, .. } = &*self.0 {
-            crate::floating::check_mover(call.state, mover)?;
+            crate::entrance::floating::check_mover(call.state, mover)?;
         }
         if let EntranceChange::RemoveFloating(address) = &*self.0 {
             shoal_rules::records::check_unnamed(call.state, *address, call.context.clock.now())?;

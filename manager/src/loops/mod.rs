@@ -44,10 +44,10 @@ mod volume_waits;
 mod volumes;
 
 use crate::alerts::ClusterAlerts;
-use crate::certificates::CertificateController;
 use crate::conditions::Memory;
 use crate::context::Context;
-use crate::records::RecordController;
+use crate::entrance::certificates::CertificateController;
+use crate::entrance::records::RecordController;
 use crate::runner;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;

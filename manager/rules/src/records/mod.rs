@@ -1,4 +1,4 @@
-//! The DNS records of the routes' names. The loop in `crate::records` asks the provider, and these functions decide.
+//! The DNS records of the routes' names. The manager's `entrance::records` asks the provider, and these functions decide.
 //!
 //! * `target` says which addresses the names should have.
 //! * `names` keeps one object for each name, and says when it needs work.

@@ -174,9 +174,10 @@ pub(super) mod tests {
     use shoal_model::cluster::Redacted;
     use shoal_model::{CertificateId, Meta};
 
-    pub(in crate::certificates) const START: Timestamp = Timestamp::from_seconds(1_800_000_000);
+    pub(in crate::entrance::certificates) const START: Timestamp =
+        Timestamp::from_seconds(1_800_000_000);
 
-    pub(in crate::certificates) fn wanted() -> Certificate {
+    pub(in crate::entrance::certificates) fn wanted() -> Certificate {
         Certificate {
             id: CertificateId::from_bits(1),
             meta: Meta::default(),
@@ -195,7 +196,10 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::certificates) fn issued(at: Timestamp, renewed_after: Duration) -> Issued {
+    pub(in crate::entrance::certificates) fn issued(
+        at: Timestamp,
+        renewed_after: Duration,
+    ) -> Issued {
         Issued {
             chain_der: Vec::new(),
             key_der: Redacted(Vec::new()),

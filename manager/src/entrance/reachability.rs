@@ -1,6 +1,6 @@
 //! Asks the ingress nodes whether visitors get through, and has each node's ports tried by another node.
 //!
-//! The results are in [`Context::ingress`], from where `conditions` and `entrance_checks` read them. They live in the leader's memory only.
+//! The results are in [`Context::ingress`], from where `conditions` and `entrance::in_service` read them. They live in the leader's memory only.
 
 use crate::conditions::is_reported_closed;
 use crate::context::Context;

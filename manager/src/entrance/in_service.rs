@@ -53,7 +53,7 @@ pub(crate) async fn run(context: Context, nodes: Option<Nodes>) {
 
 struct Checks {
     nodes: Option<Nodes>,
-    /// What `ingress_checks` finds out about firewalls and load balancers.
+    /// What `entrance::reachability` finds out about firewalls and load balancers.
     ports: watch::Receiver<Standings>,
     netfeeds: NetFeeds,
     /// The watched nodes that are not down.
