@@ -11,11 +11,12 @@
 //! * `edge/port` is the access port, which authenticates each request. See docs/reference/access-port.md.
 //! * `audit` records each write and refusal as it passes the route table, and `audit_trail` lets a handler name its object.
 //!   `asked` reads what a refused request names in its query and its body.
-//! * `routes` has the handlers, and `convert` the pure conversions between Docker's JSON and our types.
+//! * `routes/docker` and `routes/v1` have the handlers.
+//! * `convert` has the pure conversions between Docker's JSON and our types.
 //! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
 //!   declared in `shoal_queries`.
-//! * `routes/resources` reports the usage and the disk of any node. It works without a quorum.
-//! * `routes/reach` and `edge/tunnel` lead into a task on any node, or to its builder. See docs/reference/reach.md.
+//! * `routes/v1/resources` reports the usage and the disk of any node. It works without a quorum.
+//! * `routes/v1/reach` and `edge/tunnel` lead into a task on any node, or to its builder. See docs/reference/reach.md.
 //! * `task_list` adds a row for each container that a node has replaced after a crash, because Docker's users expect a
 //!   failed task there. These rows are computed, and never stored.
 //!

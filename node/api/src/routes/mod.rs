@@ -1,62 +1,10 @@
-//! The endpoints, one module per kind of object.
+//! The endpoints: Docker's in `docker`, and Shoal's own in `v1`. Both use the other modules here.
 
-mod absent;
-mod access_port;
-mod alerts;
-mod allowances;
-mod archive;
-mod audit;
-mod binds;
-mod build;
-mod build_plans;
-mod buildkit;
-mod certificates;
-mod cluster_backup;
-mod cluster_volumes;
-mod container_io;
-mod container_list;
-mod containers;
-mod dns_records;
-mod entrance;
-mod events;
+mod docker;
 mod follow;
-mod gather;
-mod identities;
-mod image_commit;
-mod image_push;
 mod image_rights;
-mod image_transfer;
-mod images;
-mod ingress;
 mod log_lines;
-mod logs;
-mod merged_logs;
-mod networks;
-mod nodes;
-mod observe;
-mod one_offs;
-mod peers;
-mod placement;
-mod provider_logins;
-mod providers;
-mod reach;
-mod recovery;
-mod repositories;
-mod resources;
-mod restores;
-mod rollouts;
-mod secrets;
-mod services;
-mod shoal;
-mod stack_watch;
-mod stacks;
-mod status;
-mod swarm;
-mod system;
-mod tasks;
-mod usage;
-mod volumes;
-mod watch;
+mod v1;
 
 use crate::caller::Permission::Read;
 use crate::edge::openapi;
@@ -66,60 +14,8 @@ use shoal_wire::v1::cluster::OPENAPI;
 
 /// The route table: every route with its permission. docs/reference/permissions.md is generated from it.
 pub(crate) fn table() -> Vec<Route> {
-    let modules = [
-        absent::routes,
-        access_port::routes,
-        alerts::routes,
-        allowances::routes,
-        archive::routes,
-        audit::routes,
-        build::routes,
-        build_plans::routes,
-        buildkit::routes,
-        certificates::routes,
-        cluster_backup::routes,
-        cluster_volumes::routes,
-        restores::routes,
-        container_io::routes,
-        container_list::routes,
-        containers::routes,
-        dns_records::routes,
-        entrance::routes,
-        events::routes,
-        identities::routes,
-        providers::routes,
-        provider_logins::routes,
-        image_commit::routes,
-        image_push::routes,
-        image_transfer::routes,
-        images::routes,
-        ingress::routes,
-        logs::routes,
-        merged_logs::routes,
-        networks::routes,
-        nodes::routes,
-        observe::routes,
-        one_offs::routes,
-        placement::routes,
-        reach::routes,
-        recovery::routes,
-        resources::routes,
-        rollouts::routes,
-        secrets::routes,
-        services::routes,
-        shoal::routes,
-        stack_watch::routes,
-        stacks::routes,
-        status::routes,
-        swarm::routes,
-        system::routes,
-        tasks::routes,
-        usage::routes,
-        volumes::routes,
-        watch::routes,
-    ];
     let document = v1(&OPENAPI, Read.logged_in(), |_, _| async { Ok(openapi::document(&table())) });
-    modules.iter().flat_map(|routes| routes()).chain([document]).collect()
+    docker::routes().into_iter().chain(v1::routes()).chain([document]).collect()
 }
 
 #[cfg(test)]

@@ -1,15 +1,13 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
-use super::image_rights::{deploys, is_allowed, is_confined};
 use crate::caller::Permission::{ReadSensitive, Write};
-use crate::cluster::require_manager;
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
 use crate::edge::table::{Route, get, post};
-use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
+use crate::routes::image_rights::{deploys, is_allowed, is_confined};
 use crate::state::Api;
 use crate::stream::{json_lines, tar_response};
 use axum::extract::{Path, Request, State};
@@ -22,11 +20,9 @@ use shoal_http::RequestError;
 use shoal_image::{
     Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reach, Reference, RegistryAuth,
 };
-use shoal_model::Node;
 use shoal_model::stack_images::stack_of;
 use shoal_wire::docker::image::{DistributionInspect, SearchResult};
 use shoal_wire::docker::progress::Message;
-use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
@@ -38,7 +34,6 @@ pub(super) fn routes() -> Vec<Route> {
         get("/images/search", ReadSensitive.admin(), search),
         get("/images/get", ReadSensitive.admin(), save_many),
         get("/distribution/{*rest}", ReadSensitive.deployer(), distribution),
-        v1(&PIN, ReadSensitive.deployer(), pin),
     ]
 }
 
@@ -54,47 +49,8 @@ async fn distribution(
     Ok(Json(resolve(&api, name, registry_auth(&headers)).await?).into_response())
 }
 
-/// Decides what a service's spec gets for an image's name. A registry that does not answer only costs a warning, as with
-/// Docker's client. A name that nodes disagree on is an error.
-async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
-    // Only a manager can use the answer, so a worker must not keep its user waiting for a registry.
-    require_manager(&api)?;
-    // An invalid name is left to the validation of the spec.
-    let Ok(reference) = Reference::parse(&call.query.name) else {
-        return Ok(PinnedImage::default());
-    };
-    let name = reference.familiar();
-    if reference.digest().is_some() {
-        return Ok(with_platforms(&api, call.query.name, registry_auth(&call.headers)).await);
-    }
-    match resolve(&api, &name, registry_auth(&call.headers)).await {
-        Ok(found) => Ok(PinnedImage::new(&name, found)),
-        Err(err) if err.status() == StatusCode::CONFLICT => Err(err),
-        Err(err) => {
-            let warning = format!(
-                "image {name} could not be accessed on a registry to record its digest. Each node will access {name} \
-                 independently, possibly leading to different nodes running different versions of the image.\n({err})"
-            );
-            Ok(PinnedImage { warning: Some(warning), ..PinnedImage::default() })
-        }
-    }
-}
-
-/// A name with a digest stays as it is. Its platforms are looked up only if the nodes differ, so that no other cluster
-/// waits for a registry here. The leader warns of a spec that lacks them.
-async fn with_platforms(api: &Api, name: String, auth: Option<RegistryAuth>) -> PinnedImage {
-    let nodes = api.control.known_nodes();
-    let platforms: Vec<_> = nodes.iter().filter_map(Node::platform).collect();
-    if platforms.iter().all(|platform| Some(platform) == platforms.first()) {
-        return PinnedImage::default();
-    }
-    let Ok(found) = resolve(api, &name, auth).await else { return PinnedImage::default() };
-    let platforms = PinnedImage::new(&name, found).platforms;
-    PinnedImage { image: Some(name), platforms, warning: None }
-}
-
 /// The image that the cluster has under `name`, or else the one in its registry.
-async fn resolve(
+pub(crate) async fn resolve(
     api: &Api,
     name: &str,
     auth: Option<RegistryAuth>,

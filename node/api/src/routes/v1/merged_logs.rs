@@ -1,13 +1,13 @@
 //! The logs of a stack, a service or a task as typed lines, with those of containers that were removed.
 
-use super::follow;
-use super::log_lines::{Subject, TaskLine};
 use super::peers::{self, Peer};
 use crate::caller::Permission::ReadSensitive;
 use crate::cluster;
 use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult};
+use crate::routes::follow;
+use crate::routes::log_lines::{Subject, TaskLine};
 use crate::state::Api;
 use crate::stream::v1_lines;
 use crate::task_list::{Origin, Row};

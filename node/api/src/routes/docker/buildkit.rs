@@ -1,11 +1,11 @@
 //! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
 
 use super::build::{cache_type, no_buildkit, prune_cache, selection};
-use super::image_rights::{is_confined, session_key};
 use crate::caller::Permission::Write;
 use crate::edge::table::{self, Route, post};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
+use crate::routes::image_rights::{is_confined, session_key};
 use crate::state::Api;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;

@@ -2,7 +2,6 @@
 
 use super::binds;
 use super::rollouts::write_plan;
-use super::services::{checked_registry_auth, complete, local_warnings, network_names};
 use crate::body::{Dialect, Place, Typed};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
@@ -11,6 +10,9 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
+use crate::routes::docker::services::{
+    checked_registry_auth, complete, local_warnings, network_names,
+};
 use crate::state::Api;
 use axum::body::Body;
 use axum::extract::{Path, State};

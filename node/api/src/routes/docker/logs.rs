@@ -1,12 +1,12 @@
 //! The logs of tasks and services, from the nodes that run them.
 
-use super::follow;
-use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes};
 use crate::caller::Permission::ReadSensitive;
 use crate::cluster;
 use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
+use crate::routes::follow;
+use crate::routes::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes};
 use crate::state::Api;
 use crate::stream::{output_type, streaming};
 use crate::task_list::{Origin, Row};

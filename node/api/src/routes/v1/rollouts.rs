@@ -1,6 +1,5 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
-use super::services::{complete, generated_name, image_volume_warnings, network_names};
 use super::shoal::write_refusal;
 use crate::body::{Dialect, Place};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
@@ -10,6 +9,9 @@ use crate::convert::{local_network, secret, service_spec, spec_diff, traefik};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
+use crate::routes::docker::services::{
+    complete, generated_name, image_volume_warnings, network_names,
+};
 use crate::state::Api;
 use crate::time::rfc3339;
 use shoal_model::control::request::{

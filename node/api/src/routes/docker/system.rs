@@ -1,6 +1,5 @@
 //! The daemon itself: ping, version, information.
 
-use super::image_rights::login_reach;
 use crate::body::Typed;
 use crate::caller::Permission::{Read, Write};
 use crate::cluster;
@@ -8,6 +7,7 @@ use crate::convert::{self, local_out};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
+use crate::routes::image_rights::login_reach;
 use crate::state::Api;
 use crate::version::{API_VERSION, API_VERSION_MIN, ApiVersion};
 use axum::extract::State;

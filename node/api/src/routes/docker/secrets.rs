@@ -5,7 +5,6 @@ use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::secret as convert;
 use crate::edge::table::{Route, delete, get, post};
-use crate::edge::v1::v1_raw;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Params, labels_match, passes};
@@ -20,7 +19,6 @@ use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::secret as wire;
 use shoal_wire::docker::settings::AS_FIELDS;
 use shoal_wire::docker::value::Created;
-use shoal_wire::v1::cluster::{UPDATE_CONFIG, UPDATE_SECRET};
 
 /// An update under this prefix may bring new data. Docker's may not.
 const OWN: &str = "/shoal/v1";
@@ -32,13 +30,11 @@ pub(super) fn routes() -> Vec<Route> {
         get("/secrets/{id}", Read.viewer(), inspect),
         delete("/secrets/{id}", Write.deployer(), remove),
         post("/secrets/{id}/update", Write.deployer(), update),
-        v1_raw(&UPDATE_SECRET, Write.deployer(), update),
         get("/configs", Read.viewer(), list),
         post("/configs/create", Write.deployer(), create),
         get("/configs/{id}", Read.viewer(), inspect),
         delete("/configs/{id}", Write.deployer(), remove),
         post("/configs/{id}/update", Write.deployer(), update),
-        v1_raw(&UPDATE_CONFIG, Write.deployer(), update),
     ]
 }
 
@@ -90,7 +86,7 @@ async fn inspect(
     Ok(Json(written(&found, &params)).into_response())
 }
 
-async fn update(
+pub(crate) async fn update(
     State(api): State<Api>,
     uri: Uri,
     Path(text): Path<String>,

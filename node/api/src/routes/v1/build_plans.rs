@@ -1,6 +1,5 @@
 //! Builds in a cluster of several architectures: the plan, and the image that is made of the platforms' results.
 
-use super::image_rights::build_stack;
 use crate::caller::Permission::Write;
 use crate::cluster::{ask, require_manager};
 use crate::convert::image_in::target_platform;
@@ -8,6 +7,7 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
+use crate::routes::image_rights::build_stack;
 use crate::state::Api;
 use futures_util::future::join_all;
 use shoal_build::PLATFORMS_MAX;

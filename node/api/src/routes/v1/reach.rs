@@ -1,13 +1,13 @@
 //! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
 //! It also joins a client to the builder of another node.
 
-use super::image_rights::{build_scope, build_stack, cancel_if_locked};
 use crate::audit_trail::Trail;
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
+use crate::routes::image_rights::{build_scope, build_stack, cancel_if_locked};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};

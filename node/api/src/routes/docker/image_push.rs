@@ -1,29 +1,15 @@
-//! Pushes, and the requests to a registry that Docker's API lacks.
+//! Pushes of images to a registry.
 
-use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::image_in::{self, registry_auth, with_tag};
 use crate::convert::image_out;
-use crate::edge::table::Route;
-use crate::edge::v1::{V1, v1};
-use crate::error::{ApiError, ApiResult, chain};
+use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
 use crate::state::Api;
 use crate::stream::json_lines;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use http::{HeaderMap, StatusCode};
-use serde_json::Value;
-use shoal_image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
+use http::HeaderMap;
+use shoal_image::{Codec, Image, ProgressSink, Push, Pushed, Reference};
 use shoal_wire::docker::progress::{Aux, Message};
-use shoal_wire::v1::image::{self, ImageQuery};
-
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        v1(&image::REPOSITORIES, ReadSensitive.admin(), repositories),
-        v1(&image::TAGS, ReadSensitive.admin(), tags),
-        v1(&image::REFERRERS, ReadSensitive.admin(), referrers),
-        v1(&image::DELETE_MANIFEST, Write.admin(), remove),
-    ]
-}
 
 pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) -> ApiResult {
     let name = Reference::parse_name(&with_tag(name, params));
@@ -105,68 +91,4 @@ fn last_lines(target: &Reference, pushed: &Pushed) -> Vec<Message> {
     let aux =
         aux.map(|aux| Message { progress_detail: Some(Default::default()), ..Message::aux(aux) });
     [status].into_iter().chain(aux).collect()
-}
-
-fn name(call: &V1<ImageQuery>) -> ApiResult<Reference> {
-    Reference::parse(&call.query.name).map_err(|err| ApiError::field("name", err))
-}
-
-async fn repositories(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
-    let name = name(&call)?;
-    let auth = registry_auth(&call.headers);
-    let found = api.engine_unchecked().image_store().catalogue(&name, auth.as_ref()).await;
-    let action = format!("list the repositories of `{}`", name.registry());
-    found.map_err(|err| failure(&action, &err))
-}
-
-async fn tags(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
-    let name = name(&call)?;
-    let auth = registry_auth(&call.headers);
-    let found = api.engine_unchecked().image_store().tags(&name, auth.as_ref()).await;
-    let action = format!("list the tags of `{}`", name.familiar_name());
-    found.map_err(|err| failure(&action, &err))
-}
-
-async fn referrers(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<image::Referrer>> {
-    let name = name(&call)?;
-    let found =
-        api.engine_unchecked().image_store().referrers(&name, registry_auth(&call.headers)).await;
-    let action = format!("list the referrers of `{}`", name.familiar());
-    // A registry is not trusted, so a field of the wrong type is read as empty.
-    let write = |descriptor: &Value| {
-        let text = |key| descriptor.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
-        image::Referrer {
-            digest: text("digest"),
-            artifact_type: text("artifactType"),
-            media_type: text("mediaType"),
-            size: descriptor.get("size").and_then(Value::as_u64).unwrap_or_default(),
-        }
-    };
-    Ok(found.map_err(|err| failure(&action, &err))?.iter().map(write).collect())
-}
-
-async fn remove(api: Api, call: V1<ImageQuery>) -> ApiResult<image::Deleted> {
-    let name = name(&call)?;
-    let deleted = api
-        .engine_unchecked()
-        .image_store()
-        .delete_remote(&name, registry_auth(&call.headers))
-        .await;
-    let digest = deleted.map_err(|err| failure(&format!("delete `{}`", name.familiar()), &err))?;
-    Ok(image::Deleted { deleted: name.with_digest(digest).familiar() })
-}
-
-/// The store's errors speak of pulls.
-fn failure(action: &str, err: &RegistryError) -> ApiError {
-    let (status, reason) = match err {
-        RegistryError::UnknownImage { .. } => {
-            (StatusCode::NOT_FOUND, "the registry does not know it".to_owned())
-        }
-        RegistryError::Denied { message, .. } => (
-            StatusCode::FORBIDDEN,
-            format!("access denied, it may require 'shoal login': {message}"),
-        ),
-        err => (StatusCode::INTERNAL_SERVER_ERROR, chain(err)),
-    };
-    ApiError::new(status, format!("failed to {action}: {reason}"))
 }

@@ -1,24 +1,21 @@
-//! Events: Docker's of this daemon, and those of the whole cluster from the journals of its nodes.
+//! The events of the whole cluster, from the journals of its nodes.
 
 use super::gather::Gathering;
 use super::peers;
 use crate::caller::Permission::Read;
-use crate::convert::local_out;
 use crate::edge::redact;
-use crate::edge::table::{Route, get};
+use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
+use crate::routes::docker::events::restriction;
 use crate::state::Api;
-use crate::stream::{json_records, json_stream_type, v1_lines};
+use crate::stream::v1_lines;
 use crate::time::{now, parse_time};
 use axum::extract::State;
-use futures_util::{StreamExt as _, TryStreamExt as _, future};
 use http::Uri;
-use shoal_engine::EventFilter;
 use shoal_history::events::Query;
 use shoal_model::NodeId;
-use shoal_model::access::Access;
 use shoal_model::event::EVENT_FILTER_KEYS;
 use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 
@@ -26,37 +23,7 @@ use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![get("/events", Read.viewer(), own_events), v1_raw(&EVENTS, Read.viewer(), cluster_events)]
-}
-
-async fn own_events(State(api): State<Api>, params: Params, headers: http::HeaderMap) -> ApiResult {
-    let filter = EventFilter {
-        since: params.time("since")?,
-        until: params.time("until")?,
-        filters: params.known_filters(&EVENT_FILTER_KEYS)?,
-    };
-    if filter.until.is_some() && filter.since > filter.until {
-        let since = params.text("since");
-        let until = params.text("until");
-        let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
-        return Err(ApiError::bad_request(text));
-    }
-    let events = match restriction(&api) {
-        None => api.events.listen(filter.clone()).await?.map_err(ApiError::from).boxed(),
-        Some(access) => {
-            api.events.listen_as(access, filter.clone()).await?.map_err(ApiError::from).boxed()
-        }
-    };
-    // A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
-    let caller = api.caller.clone();
-    let version = params.version;
-    let visible = events.map_ok(move |event| caller.visible(event));
-    let lines = visible.try_filter_map(move |event| {
-        let line = event.matches(&filter.filters).then(|| local_out::event(&event, version));
-        future::ready(Ok(line.flatten()))
-    });
-    let media_type = json_stream_type(&headers, version);
-    Ok(json_records(&api, media_type, lines.boxed()))
+    vec![v1_raw(&EVENTS, Read.viewer(), cluster_events)]
 }
 
 async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
@@ -91,11 +58,6 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
         redact::event_filters(&mut query.filters);
     }
     Ok(v1_lines(&api, Gathering::start(api.clone(), query)))
-}
-
-/// The caller's rights, unless it sees all events.
-fn restriction(api: &Api) -> Option<Access> {
-    (!api.caller.is_admin()).then(|| Access::clone(&api.caller.access))
 }
 
 /// The id of a node, also of one that was removed. `None` for this daemon outside of a cluster.

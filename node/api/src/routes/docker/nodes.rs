@@ -5,7 +5,6 @@ use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::node as convert;
 use crate::edge::table::{Route, delete, get, post};
-use crate::edge::v1::{V1, v1};
 use crate::error::ApiResult;
 use crate::json::{Json, done};
 use crate::request::{Filters, Params, labels_match, passes};
@@ -17,7 +16,6 @@ use shoal_model::control::request::{RemoveNode, UpdateNode};
 use shoal_model::control::{NodeView, PlannedChange};
 use shoal_model::{Availability, Labels};
 use shoal_wire::docker::node::{NodeSpec, NodeState};
-use shoal_wire::v1::review::{CHECK_REMOVAL, DRAIN, MachineRemoval, NodeDrain, Warnings};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -25,8 +23,6 @@ pub(super) fn routes() -> Vec<Route> {
         get("/nodes/{id}", Read.viewer(), inspect),
         delete("/nodes/{id}", Write.admin(), remove),
         post("/nodes/{id}/update", Write.admin(), update),
-        v1(&DRAIN, Write.admin(), drain),
-        v1(&CHECK_REMOVAL, Write.admin(), check_removal),
     ]
 }
 
@@ -92,19 +88,4 @@ async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) 
     let warnings = cluster::review(&api, PlannedChange::RemoveNode(id), force).await?;
     ask(&api, RemoveNode { id, force }).await?;
     Ok(done(warnings))
-}
-
-async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
-    let node = cluster::node(&api, &call.name).await?.node;
-    let warnings = cluster::review(&api, PlannedChange::Drain(node.id), call.body.force).await?;
-    let mut spec = Box::new(node.spec);
-    spec.availability = Availability::Drain;
-    ask(&api, UpdateNode { id: node.id, version: node.meta.version, spec }).await?;
-    Ok(Warnings { warnings })
-}
-
-async fn check_removal(api: Api, call: V1<(), MachineRemoval>) -> ApiResult<()> {
-    let id = cluster::node(&api, &call.name).await?.node.id;
-    let removal = PlannedChange::RemoveMachine { id, purge: call.body.purge };
-    cluster::review(&api, removal, false).await.map(drop)
 }

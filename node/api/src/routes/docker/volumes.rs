@@ -35,11 +35,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
 
 async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::VolumeCreate>) -> ApiResult {
     let wire::VolumeCreate { name, driver, driver_opts, labels, cluster_volume_spec } = body;
-    at.refuse(
-        "ClusterVolumeSpec",
-        cluster_volume_spec.is_set(),
-        crate::routes::absent::UNMANAGED_PLUGINS,
-    )?;
+    at.refuse("ClusterVolumeSpec", cluster_volume_spec.is_set(), super::absent::UNMANAGED_PLUGINS)?;
     let request = VolumeCreate { name, driver, options: driver_opts, labels };
     let volume = api.engine()?.volume_create(request).await?;
     api.audit.object(&volume.name, None);

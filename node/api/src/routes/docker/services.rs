@@ -71,7 +71,7 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 
 /// The warnings that only this machine can give: about the volumes of its copy of the image, and about new ports that
 /// its firewall closes. All others are the leader's.
-pub(super) async fn local_warnings(
+pub(crate) async fn local_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
@@ -93,7 +93,7 @@ pub(super) async fn local_warnings(
 
 /// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
 /// reports them once the task runs.
-pub(super) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String> {
+pub(crate) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String> {
     let Ok(image) = api.engine_unchecked().image_inspect(&spec.task.container.image) else {
         return Vec::new();
     };
@@ -133,11 +133,11 @@ async fn create(
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
-pub(super) fn generated_name(id: ServiceId) -> String {
+pub(crate) fn generated_name(id: ServiceId) -> String {
     format!("service-{}", &id.to_string()[..GENERATED_NAME_DIGITS])
 }
 
-pub(super) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, NetworkSpec)>> {
+pub(crate) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, NetworkSpec)>> {
     let views = cluster::networks(api).await?.into_iter();
     Ok(views.map(|view| (view.network.id, view.network.spec)).collect())
 }
@@ -158,7 +158,7 @@ async fn read_spec(
 }
 
 /// Checks and adds what takes this machine: the log driver, and the rules of a time zone.
-pub(super) async fn complete(api: &Api, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
+pub(crate) async fn complete(api: &Api, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
     if let Some(schedule) = &mut spec.schedule
         && let Some(zone) = read_zone(&schedule.zone.name).await
     {
@@ -190,7 +190,7 @@ fn registry_auth(headers: &HeaderMap) -> ApiResult<Option<Redacted<String>>> {
 }
 
 /// The value of `X-Registry-Auth` as a service keeps it; none if the credentials are empty.
-pub(super) fn checked_registry_auth(header: &str) -> ApiResult<Option<Redacted<String>>> {
+pub(crate) fn checked_registry_auth(header: &str) -> ApiResult<Option<Redacted<String>>> {
     if header.len() > REGISTRY_AUTH_BYTES_MAX {
         let text = format!("X-Registry-Auth has more than {REGISTRY_AUTH_BYTES_MAX} bytes");
         return Err(ApiError::bad_request(text));

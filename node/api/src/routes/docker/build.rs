@@ -1,19 +1,20 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
-use super::image_rights::{build_scope, build_stack, cancel_if_locked, is_confined, session_key};
 use crate::caller::Permission::Write;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::edge::table::{Route, post};
-use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
+use crate::routes::image_rights::{
+    build_scope, build_stack, cancel_if_locked, is_confined, session_key,
+};
 use crate::state::Api;
 use crate::stream::json_line;
 use crate::time::{now, parse_time, rfc3339};
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,14 +22,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use http::{HeaderMap, StatusCode, Uri};
+use http::{HeaderMap, StatusCode};
 use serde_json::Value;
 use shoal_build::buildkit::export::export;
 use shoal_build::buildkit::job::{BuildRequest, Job};
-use shoal_build::buildkit::raw_json;
 use shoal_build::buildkit::session::Session;
-use shoal_build::buildkit::solve;
 use shoal_build::buildkit::table::ARRIVAL_MAX;
+use shoal_build::buildkit::{raw_json, solve};
 use shoal_build::{
     Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
     PruneOptions, StepEvent,
@@ -42,7 +42,6 @@ use shoal_wire::docker::progress::{self as wire, Aux, Message};
 use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
 use shoal_wire::go::non_empty;
 use shoal_wire::v1::audit::AuditKind;
-use shoal_wire::v1::image::{BuildQuery, KEPT_CONTEXT};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -57,16 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
         post("/build", Write.deployer(), build),
         post("/build/cancel", Write.admin(), cancel),
         post("/build/prune", Write.admin(), prune),
-        // Fingerprints can confirm a guess about the files.
-        v1_raw(&KEPT_CONTEXT, Write.deployer(), kept_context),
     ]
-}
-
-async fn kept_context(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
-    let BuildQuery { stack } = query(&uri)?;
-    let stack = build_stack(&api, stack.as_deref(), &[]).await?;
-    let fingerprints = api.builder.kept_context(stack.as_deref(), &name).await?;
-    Ok(([(http::header::CONTENT_TYPE, "application/octet-stream")], fingerprints).into_response())
 }
 
 async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiResult {

@@ -1,6 +1,5 @@
 //! The images of this node: list, inspect, tag, remove, prune.
 
-use super::image_rights::{self, deploys, is_confined};
 use super::image_transfer::save;
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::convert::image_in::{check_platform, selected_platform, switch, with_tag};
@@ -9,6 +8,7 @@ use crate::edge::table::{Route, delete, get, on, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_allow_pruning, labels_match, until};
+use crate::routes::image_rights::{self, deploys, is_confined};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;

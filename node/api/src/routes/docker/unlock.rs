@@ -1,13 +1,12 @@
-//! The operator's keys and what they open: locked managers and backups.
+//! The unlock key, and unlocking a manager with it.
 
 use crate::body::Typed;
-use crate::caller::Permission::{ReadSensitive, Write};
+use crate::caller::Permission::Write;
 use crate::cluster::{self, ask, require_manager};
 use crate::edge::table::{Route, get, post};
-use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::ops::{InitOptions, LocalState};
+use crate::ops::LocalState;
 use crate::state::Api;
 use axum::body::Body;
 use axum::extract::State;
@@ -15,20 +14,16 @@ use axum::response::IntoResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderMap, StatusCode, Uri, header};
+use http::{StatusCode, header};
 use shoal_model::cluster::{Redacted, UnlockKey};
 use shoal_model::control::request::UpdateCluster;
 use shoal_wire::docker::swarm as wire;
 use shoal_wire::docker::value::Sensitive;
-use shoal_wire::v1::cluster::{
-    BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
-};
 use std::io;
 
 /// The prefix of an unlock key. It is Docker's, since scripts look for it.
 const KEY_PREFIX: &str = "SWMKEY-1-";
-/// Maximum bytes of a backup that is restored. It is checked in memory.
-const BACKUP_BYTES_MAX: usize = 2 << 30;
+
 /// Attempts to put a key in force while others change the cluster.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -37,9 +32,6 @@ pub(super) fn routes() -> Vec<Route> {
         // Reading a new key puts it in force.
         get("/swarm/unlockkey", Write.admin(), unlock_key).secret(),
         post("/swarm/unlock", Write.admin(), unlock),
-        v1(&SURVIVOR, ReadSensitive.admin(), preview),
-        v1_raw(&BACKUP, ReadSensitive.admin(), backup).secret(),
-        v1_raw(&RESTORE, Write.admin(), restore),
     ]
 }
 
@@ -79,7 +71,7 @@ async fn put_in_force(api: Api, key: UnlockKey) -> ApiResult<()> {
     Ok(api.lifecycle.settle_keys().await?)
 }
 
-fn parse_key(text: &str) -> ApiResult<UnlockKey> {
+pub(crate) fn parse_key(text: &str) -> ApiResult<UnlockKey> {
     let bytes =
         text.trim().strip_prefix(KEY_PREFIX).and_then(|rest| STANDARD_NO_PAD.decode(rest).ok());
     bytes.and_then(|bytes| bytes.try_into().ok()).map(Redacted).ok_or_else(|| {
@@ -96,36 +88,4 @@ async fn unlock(State(api): State<Api>, Typed(body, _): Typed<wire::UnlockKey>) 
     }
     api.lifecycle.unlock(parse_key(&body.unlock_key.0)?).await?;
     Ok(StatusCode::OK.into_response())
-}
-
-async fn preview(api: Api, _: V1) -> ApiResult<StateSummary> {
-    require_manager(&api)?;
-    Ok(api.lifecycle.preview_new_cluster().await?)
-}
-
-fn backup_key(headers: &HeaderMap) -> ApiResult<UnlockKey> {
-    parse_key(
-        headers.get(BACKUP_KEY_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default(),
-    )
-}
-
-async fn backup(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> ApiResult {
-    let BackupQuery { force } = query(&uri)?;
-    require_manager(&api)?;
-    Ok(api.lifecycle.backup(backup_key(&headers)?, force).await?.into_response())
-}
-
-async fn restore(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Body) -> ApiResult {
-    let RestoreQuery { dry_run, listen_addr, advertise_addr } = query(&uri)?;
-    api.audit.restores(dry_run);
-    let key = backup_key(&headers)?;
-    let backup = axum::body::to_bytes(body, BACKUP_BYTES_MAX).await;
-    let backup =
-        backup.map_err(|err| ApiError::bad_request(format!("failed to read the backup: {err}")))?;
-    let options = (!dry_run).then(|| InitOptions {
-        listen_addr: listen_addr.unwrap_or_default(),
-        advertise_addr: advertise_addr.unwrap_or_default(),
-        ..InitOptions::default()
-    });
-    Ok(Json(api.lifecycle.restore(backup.into(), key, options).await?).into_response())
 }

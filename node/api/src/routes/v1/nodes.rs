@@ -1,0 +1,31 @@
+//! Draining a node and checking its removal, with the refusals that Docker lacks.
+
+use crate::caller::Permission::Write;
+use crate::cluster::{self, ask};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
+use crate::error::ApiResult;
+use crate::state::Api;
+use shoal_model::Availability;
+use shoal_model::control::PlannedChange;
+use shoal_model::control::request::UpdateNode;
+use shoal_wire::v1::review::{CHECK_REMOVAL, DRAIN, MachineRemoval, NodeDrain, Warnings};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![v1(&DRAIN, Write.admin(), drain), v1(&CHECK_REMOVAL, Write.admin(), check_removal)]
+}
+
+async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
+    let node = cluster::node(&api, &call.name).await?.node;
+    let warnings = cluster::review(&api, PlannedChange::Drain(node.id), call.body.force).await?;
+    let mut spec = Box::new(node.spec);
+    spec.availability = Availability::Drain;
+    ask(&api, UpdateNode { id: node.id, version: node.meta.version, spec }).await?;
+    Ok(Warnings { warnings })
+}
+
+async fn check_removal(api: Api, call: V1<(), MachineRemoval>) -> ApiResult<()> {
+    let id = cluster::node(&api, &call.name).await?.node.id;
+    let removal = PlannedChange::RemoveMachine { id, purge: call.body.purge };
+    cluster::review(&api, removal, false).await.map(drop)
+}
