@@ -1,16 +1,16 @@
 //! The dependencies that all parts of a manager share, and linearizable reads and writes through them.
 
 use crate::claims::Budgets;
+use crate::dns_providers::Providers;
 use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
-use crate::providers::Providers;
 use crate::registries::Registries;
 use crate::volume_feeds::VolumeFeeds;
 use shoal_model::Author;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_model::condition::Condition;
 use shoal_rules::access::Gate;
-use shoal_rules::ingress_ports::Standings;
+use shoal_rules::ingress_ports::IngressFindings;
 use shoal_rules::{Failure, IdSource};
 use shoal_store::consensus::{Consensus, ProposeError, WallClock};
 use shoal_store::{State, Store};
@@ -46,7 +46,7 @@ pub struct Context {
     /// The condition `quorum_lost`, while this manager has it. All others are in the store: `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// What the checks of ingress nodes have found, while this manager leads.
-    pub ingress: watch::Sender<Standings>,
+    pub ingress: watch::Sender<IngressFindings>,
     /// The clients of the providers of DNS and of floating addresses, with their limits of requests.
     pub providers: Providers,
     /// `None` in a manager without a host.

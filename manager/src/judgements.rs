@@ -2,14 +2,14 @@
 
 use shoal_model::ServiceId;
 use shoal_model::survey::Score;
-use shoal_rules::judge::{Alarms, Verdicts};
+use shoal_rules::judge::{Alarms, ReleaseVerdicts};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
 /// The latest conclusions. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Judgements {
-    pub(crate) verdicts: watch::Sender<Verdicts>,
+    pub(crate) verdicts: watch::Sender<ReleaseVerdicts>,
     /// The numbers so far of each release that is surveyed.
     pub(crate) scores: watch::Sender<BTreeMap<ServiceId, Score>>,
     pub(crate) alarms: watch::Sender<Alarms>,
@@ -26,7 +26,7 @@ impl Judgements {
     /// Wakes only those whose part has changed.
     pub(crate) fn publish(
         &self,
-        verdicts: Verdicts,
+        verdicts: ReleaseVerdicts,
         scores: BTreeMap<ServiceId, Score>,
         alarms: Alarms,
     ) {

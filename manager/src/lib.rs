@@ -68,7 +68,7 @@
 //!
 //! * `entrance` has the loops that lead visitors to the ingress nodes: their checks, floating
 //!   addresses, DNS records and the certificates of routes.
-//! * [`providers`] reads and changes records in the user's DNS zones, and calls Hetzner's Cloud API. It is the only code
+//! * [`dns_providers`] reads and changes records in the user's DNS zones, and calls Hetzner's Cloud API. It is the only code
 //!   that sends a provider's token, and it keeps the providers' limits of requests.
 //!
 //! # Reporting trouble
@@ -90,6 +90,7 @@ pub mod conditions;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
+pub mod dns_providers;
 mod entrance;
 pub mod events;
 mod images;
@@ -99,7 +100,6 @@ pub mod loops;
 pub mod manager;
 pub mod netfeed;
 pub mod nodes;
-pub mod providers;
 mod quorum;
 pub mod registries;
 pub mod role_manager;

@@ -15,11 +15,11 @@ use std::time::Duration;
 const FIRST_VISITOR_WAIT: Duration = Duration::from_secs(45);
 
 /// What the leader has last found out about each ingress node.
-pub type Standings = BTreeMap<NodeId, Standing>;
+pub type IngressFindings = BTreeMap<NodeId, NodeFindings>;
 
 /// What keeps the visitors of one ingress node from their answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct NodeFindings {
     /// For port 80 and for port 443.
     pub closed: [Option<Barrier>; 2],
     /// What the node says about a proxy that does not run.
@@ -31,7 +31,7 @@ pub struct Standing {
     pub addresses: BTreeMap<IpAddr, bool>,
 }
 
-impl Standing {
+impl NodeFindings {
     /// For each port, whether the proxy listens there and visitors are kept from it.
     pub fn blocked_ports(&self) -> [bool; 2] {
         self.closed.map(|barrier| matches!(barrier, Some(Barrier::Firewall | Barrier::Network)))
@@ -40,7 +40,7 @@ impl Standing {
 
 /// The confirmed addresses at which no proxy answers, although their nodes have one. An address counts only if another of its
 /// family answers, because some networks let no machine reach their own public addresses.
-pub fn silent_addresses(standings: &Standings) -> Vec<(NodeId, IpAddr)> {
+pub fn silent_addresses(standings: &IngressFindings) -> Vec<(NodeId, IpAddr)> {
     let with_proxy = standings.iter().filter(|(_, standing)| standing.closed == [None; 2]);
     let tried = with_proxy.flat_map(|(node_id, standing)| {
         standing.addresses.iter().map(move |(address, answers)| (*node_id, *address, *answers))
@@ -109,23 +109,23 @@ impl NodeWatch {
         check: IngressCheck,
         reached: Option<[bool; 2]>,
         now: Duration,
-    ) -> Standing {
+    ) -> NodeFindings {
         let Some(health) = check.proxy else {
-            return Standing {
+            return NodeFindings {
                 closed: [Some(Barrier::NoProxy); 2],
                 problem: check.problem,
-                ..Standing::default()
+                ..NodeFindings::default()
             };
         };
         let closed = [0, 1].map(|port| {
             let is_reached = reached.map(|reached| reached[port]);
             self.0[port].observe(check.firewall[port], is_reached, health.arrivals[port], now)
         });
-        Standing {
+        NodeFindings {
             closed,
             outages: health.outages,
             is_balanced: health.is_balanced,
-            ..Standing::default()
+            ..NodeFindings::default()
         }
     }
 }
@@ -236,9 +236,9 @@ mod tests {
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         let node = |number, tried: [(&str, bool); 2]| {
             let addresses = tried.map(|(text, answers)| (address(text), answers)).into();
-            (NodeId::from_bits(number), Standing { addresses, ..Standing::default() })
+            (NodeId::from_bits(number), NodeFindings { addresses, ..NodeFindings::default() })
         };
-        let standings = Standings::from([
+        let standings = IngressFindings::from([
             node(1, [("192.0.2.1", true), ("2001:db8::1", false)]),
             node(2, [("192.0.2.22", false), ("2001:db8::2", false)]),
         ]);

@@ -13,6 +13,7 @@
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
 //! * `identities` makes, changes and expires identities and their credentials.
+//! * `login_providers` says who the token of a provider of OpenID Connect logs in as.
 //! * `judge` says whether requests speak against a version, and whether a route fails.
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
@@ -67,6 +68,7 @@ pub mod images;
 pub mod ingress_ports;
 pub mod judge;
 pub mod labels;
+pub mod login_providers;
 pub mod network;
 pub mod one_off;
 pub mod orchestrator;
@@ -76,7 +78,6 @@ pub mod port;
 pub mod preview;
 pub mod preview_removal;
 pub mod progress;
-pub mod providers;
 pub mod records;
 pub mod rollback;
 pub mod secret;

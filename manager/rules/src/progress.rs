@@ -1,6 +1,6 @@
 //! Whether a service has converged. Clients show this verdict, and deployments wait for it. Pure.
 
-use super::judge::{Verdict, unconfirmed_failures};
+use super::judge::{ReleaseVerdict, unconfirmed_failures};
 use super::orchestrator::{missed_port, plan_service};
 use super::task::in_rotation;
 use super::volumes::nested;
@@ -202,9 +202,17 @@ fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
         }
     }
     let now = Moment::from(wall);
-    plan_service(state, service, now, None, &BTreeMap::new(), Verdict::NoObjection, &UnusedIds)
-        .actions
-        .is_empty()
+    plan_service(
+        state,
+        service,
+        now,
+        None,
+        &BTreeMap::new(),
+        ReleaseVerdict::NoObjection,
+        &UnusedIds,
+    )
+    .actions
+    .is_empty()
 }
 
 fn last_failure(state: &State, service: &Service) -> Option<TaskFailure> {

@@ -5,7 +5,7 @@ use shoal_model::error::printable;
 use shoal_model::task::Refusal;
 use shoal_model::{NodeId, Timestamp};
 use shoal_rules::arguments::is_plain;
-use shoal_rules::ingress_ports::Standings;
+use shoal_rules::ingress_ports::IngressFindings;
 use shoal_rules::judge::Alarms;
 use shoal_store::State;
 use shoal_store::consensus::Member;
@@ -34,7 +34,7 @@ pub(crate) struct Memory {
     pub(crate) members: Vec<Member>,
     /// For each connected node, the peers that do not answer its probes.
     pub(crate) suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    pub(crate) ingress: Standings,
+    pub(crate) ingress: IngressFindings,
 }
 
 /// A symptom. It becomes a condition once it has lasted for `grace`.

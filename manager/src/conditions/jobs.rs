@@ -1,7 +1,7 @@
 //! The rules for jobs.
 
 use super::inputs::{About, DAY, Finding, HOUR, Inputs, MINUTE};
-use super::replicas::Place;
+use super::replicas::ReplicaTasks;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::{Run, RunState, Runs, Schedule};
 use shoal_model::{Service, TaskState};
@@ -23,7 +23,7 @@ pub(super) fn of(
     inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
-    places: &[Place<'_>],
+    places: &[ReplicaTasks<'_>],
 ) -> Vec<Option<Finding>> {
     let blocked = blocked(inputs, about, places);
     let Some(schedule) = &service.spec.schedule else {
@@ -42,8 +42,12 @@ fn warning(about: &About, kind: Kind, what: &str, command: &str) -> Finding {
     about.warning(kind, &format!("job `{}` {what}", about.name), &command)
 }
 
-fn failed_tasks(inputs: &Inputs<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
-    let task = places.iter().flat_map(Place::wanted).find(|task| {
+fn failed_tasks(
+    inputs: &Inputs<'_>,
+    about: &About,
+    places: &[ReplicaTasks<'_>],
+) -> Option<Finding> {
+    let task = places.iter().flat_map(ReplicaTasks::wanted).find(|task| {
         matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
             && inputs.now.since(task.meta.updated_at) < DAY
     })?;
@@ -67,9 +71,10 @@ fn failed_run(
 }
 
 /// Reported only if no task of the job makes progress. Tasks that wait while others run are just waiting for room.
-fn blocked(inputs: &Inputs<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
-    let live = |place: &&Place<'_>| place.wanted().any(|task| !task.status.state.is_terminal());
-    let moves = |place: &Place<'_>| {
+fn blocked(inputs: &Inputs<'_>, about: &About, places: &[ReplicaTasks<'_>]) -> Option<Finding> {
+    let live =
+        |place: &&ReplicaTasks<'_>| place.wanted().any(|task| !task.status.state.is_terminal());
+    let moves = |place: &ReplicaTasks<'_>| {
         place.is_under_way(inputs.now)
             || place.wanted().any(|it| it.status.state == TaskState::Running)
     };

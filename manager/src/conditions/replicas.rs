@@ -23,7 +23,7 @@ pub struct Replicas {
 }
 
 /// The tasks of one place, oldest first. At least one is wanted or still has a container.
-pub(super) struct Place<'a> {
+pub(super) struct ReplicaTasks<'a> {
     state: &'a State,
     tasks: Vec<&'a Task>,
 }
@@ -41,9 +41,10 @@ pub fn replicas(state: &State, service: &Service) -> Option<Replicas> {
     })
 }
 
-pub(super) fn count(service: &Service, places: &[Place<'_>]) -> Replicas {
-    let count =
-        |is: &dyn Fn(&Place<'_>) -> bool| places.iter().filter(|place| is(place)).count() as u64;
+pub(super) fn count(service: &Service, places: &[ReplicaTasks<'_>]) -> Replicas {
+    let count = |is: &dyn Fn(&ReplicaTasks<'_>) -> bool| {
+        places.iter().filter(|place| is(place)).count() as u64
+    };
     let all = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => places.len() as u64,
@@ -54,7 +55,7 @@ pub(super) fn count(service: &Service, places: &[Place<'_>]) -> Replicas {
     }
 }
 
-pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<Place<'a>> {
+pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<ReplicaTasks<'a>> {
     // A node that can't run a global service now does not count as a missing replica.
     let is_eligible = |id: NodeId| state.node(id).is_some_and(|node| node.takes_tasks());
     let mut places: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
@@ -67,7 +68,7 @@ pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<Place<'a>> 
     }
     let open = places.into_iter().filter_map(|((_, node_id), mut tasks)| {
         tasks.sort_by_key(|task| (task.meta.created_at, task.id));
-        let place = Place { state, tasks };
+        let place = ReplicaTasks { state, tasks };
         let is_wanted = place.wanted().next().is_some();
         let is_open = match node_id {
             Some(id) => is_wanted && (is_eligible(id) || place.serves()),
@@ -89,7 +90,7 @@ pub(super) fn start_period(task: &Task) -> Duration {
         .unwrap_or_default()
 }
 
-impl<'a> Place<'a> {
+impl<'a> ReplicaTasks<'a> {
     pub(super) fn wanted(&self) -> impl DoubleEndedIterator<Item = &'a Task> {
         self.tasks.iter().copied().filter(|task| task.desired <= TaskState::Running)
     }

@@ -2,7 +2,7 @@
 
 use super::inputs::{About, Cause, DAY, Finding, GRACE, HOUR, Inputs};
 use super::jobs;
-use super::replicas::{Place, Replicas, count, places};
+use super::replicas::{ReplicaTasks, Replicas, count, places};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::netstate::STACK_LABEL;
@@ -89,7 +89,7 @@ fn missing_replicas(
     inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
-    places: &[Place<'_>],
+    places: &[ReplicaTasks<'_>],
     crashes: &Crashes<'_>,
 ) -> Option<Finding> {
     let Replicas { ready, desired } = count(service, places);
@@ -97,7 +97,7 @@ fn missing_replicas(
     // serves ends it.
     let has_begun =
         inputs.state.condition(Kind::ReplicasMissing, Subject::Service(service.id)).is_some();
-    let is_excused = |place: &&Place<'_>| {
+    let is_excused = |place: &&ReplicaTasks<'_>| {
         place.wanted().any(|task| crashes.is_looping(task))
             || (!has_begun && place.is_under_way(inputs.now))
     };
@@ -116,7 +116,7 @@ fn crash_loop(
     inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
-    places: &[Place<'_>],
+    places: &[ReplicaTasks<'_>],
     crashes: &Crashes<'_>,
 ) -> Option<Finding> {
     let task = inputs.state.tasks_by_service(service.id).find(|task| crashes.is_looping(task))?;

@@ -8,7 +8,7 @@ use shoal_model::control::request::{
     RedeemBrowserLink, RedeemInvitation, RemoveCredential, RemoveIdentity,
 };
 use shoal_rules::identities::{credentials, lifecycle};
-use shoal_rules::{Failure, providers};
+use shoal_rules::{Failure, login_providers};
 use shoal_store::State;
 
 impl Handler for ListIdentities {
@@ -22,7 +22,7 @@ impl Handler for CreateIdentity {
     async fn handle(self, call: Call<'_>) -> Result<IdentityView, Failure> {
         let now = call.context.clock.now();
         let decide = |state: &State| {
-            providers::settings::check_user(state, &self, now)?;
+            login_providers::settings::check_user(state, &self, now)?;
             Ok((lifecycle::create(state, &self, call.credential, now)?, ()))
         };
         call.context.propose_decided(call.state, decide).await?;

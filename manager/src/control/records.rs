@@ -1,7 +1,7 @@
 //! The DNS records of the routes' names.
 
 use super::handler::{Call, Handler};
-use crate::providers::{dns_provider, ttl_min};
+use crate::dns_providers::{dns_provider, ttl_min};
 use shoal_model::control::request::{AdoptDnsName, GetDnsRecords};
 use shoal_model::dns_name::RecordsView;
 use shoal_rules::{Failure, records};

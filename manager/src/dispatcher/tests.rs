@@ -172,7 +172,7 @@ impl Fixture {
             lost_quorum: Default::default(),
             judgements: Default::default(),
             ingress: Default::default(),
-            providers: crate::providers::Providers::default(),
+            providers: crate::dns_providers::Providers::default(),
             budgets: crate::claims::Budgets::default(),
             turns: Arc::default(),
             cancel: CancellationToken::new(),

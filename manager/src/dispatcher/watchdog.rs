@@ -26,7 +26,7 @@ const ALIVE_SILENCE_MAX: Duration = Duration::from_secs(1);
 const CALM_PERIOD: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(term: &Term) {
-    // Verdicts that were reported but are not in the view yet.
+    // ReleaseVerdicts that were reported but are not in the view yet.
     let mut reported = BTreeMap::new();
     let mut mass_silence = MassSilence::default();
     let mut pause = TICK_PERIOD;
@@ -55,7 +55,7 @@ pub(super) async fn run(term: &Term) {
 
 /// What the watchdog concludes about a node whose stored status is out of date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum NodeLiveness {
     Ready,
     /// This leader has not heard the node yet.
     NoContact,
@@ -126,7 +126,7 @@ impl<'a> LivenessCheck<'a> {
     fn verdicts(
         &self,
         outage: Option<Census>,
-        reported: &mut BTreeMap<NodeId, Verdict>,
+        reported: &mut BTreeMap<NodeId, NodeLiveness>,
     ) -> Vec<StoreAction> {
         let mut actions = Vec::new();
         let mut current = BTreeMap::new();
@@ -145,32 +145,32 @@ impl<'a> LivenessCheck<'a> {
         actions
     }
 
-    fn verdict(&self, node: &Node, most_are_silent: bool) -> Option<Verdict> {
+    fn verdict(&self, node: &Node, most_are_silent: bool) -> Option<NodeLiveness> {
         let silence = self.silence(node);
         let is_in_contact = self.liveness.is_in_contact(node.id);
         if silence >= self.down_limit && self.is_expected(node) {
-            return Some(if most_are_silent { Verdict::Spared } else { Verdict::Down });
+            return Some(if most_are_silent { NodeLiveness::Spared } else { NodeLiveness::Down });
         }
         let slowdown = self.state.slowdown();
         if node.status.state == NodeState::Ready {
             // The rebalancer relies on a dead node not being ready after the down limit, however many others arrive.
             let is_late = silence >= UNKNOWN_AFTER * slowdown
                 || self.liveness.silence(node.id, self.now) >= self.down_limit;
-            return (!is_in_contact && is_late).then_some(Verdict::NoContact);
+            return (!is_in_contact && is_late).then_some(NodeLiveness::NoContact);
         }
         // Another verdict may have been on its way into the store when the node came back.
-        (is_in_contact && silence < ALIVE_SILENCE_MAX * slowdown).then_some(Verdict::Ready)
+        (is_in_contact && silence < ALIVE_SILENCE_MAX * slowdown).then_some(NodeLiveness::Ready)
     }
 
-    fn status(&self, node: &Node, verdict: Verdict, outage: Census) -> NodeStatus {
+    fn status(&self, node: &Node, verdict: NodeLiveness, outage: Census) -> NodeStatus {
         let silence = self.silence(node);
         let Census { nodes, silent } = outage;
         let (state, message) = match verdict {
-            Verdict::Ready => (NodeState::Ready, String::new()),
-            Verdict::NoContact => {
+            NodeLiveness::Ready => (NodeState::Ready, String::new()),
+            NodeLiveness::NoContact => {
                 (NodeState::Unknown, "no heartbeat since the leader changed".to_owned())
             }
-            Verdict::Spared => {
+            NodeLiveness::Spared => {
                 warn!(node_id = %node.id, silent, nodes, "most nodes are silent; not replacing the tasks of this one yet");
                 let message = format!(
                     "{silent} of {nodes} nodes fell silent at once, so the fault is probably in \
@@ -179,7 +179,7 @@ impl<'a> LivenessCheck<'a> {
                 );
                 (NodeState::Unknown, message)
             }
-            Verdict::Down => {
+            NodeLiveness::Down => {
                 warn!(node_id = %node.id, silence_ms = silence.as_millis(), "node is down");
                 (NodeState::Down, format!("no heartbeat for {:.1} s", silence.as_secs_f64()))
             }

@@ -14,8 +14,8 @@ use shoal_model::entrance::{Entrance, Fault, Member};
 use shoal_model::ingress_check::{CheckProxy, ConnectToIngress, PROXY_TIMEOUT, ProxyCheck};
 use shoal_model::route::RouteTls;
 use shoal_model::{Node, NodeId, NodeState, Timestamp};
-use shoal_rules::entrance::{self, Evidence, Verdict};
-use shoal_rules::ingress_ports::Standings;
+use shoal_rules::entrance::{self, Evidence, ProxyVerdict};
+use shoal_rules::ingress_ports::IngressFindings;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 use shoal_transport::query::Nodes;
@@ -54,7 +54,7 @@ pub(crate) async fn run(context: Context, nodes: Option<Nodes>) {
 struct Checks {
     nodes: Option<Nodes>,
     /// What `entrance::reachability` finds out about firewalls and load balancers.
-    ports: watch::Receiver<Standings>,
+    ports: watch::Receiver<IngressFindings>,
     netfeeds: NetFeeds,
     /// The watched nodes that are not down.
     known: BTreeMap<NodeId, Known>,
@@ -174,14 +174,18 @@ impl Checks {
         wall: Timestamp,
     ) -> BTreeMap<NodeId, Evidence> {
         let now = Instant::now();
-        let unasked =
-            Evidence { is_checked: true, verdict: Some(Verdict::Serves), ..Evidence::default() };
+        let unasked = Evidence {
+            is_checked: true,
+            verdict: Some(ProxyVerdict::Serves),
+            ..Evidence::default()
+        };
         let of_node = |node: &&Node| {
             let known = self.known.get(&node.id);
             (node.id, known.map_or(unasked, |known| known.evidence(node, now, wall)))
         };
         let mut all: BTreeMap<NodeId, Evidence> = alive.iter().map(of_node).collect();
-        let serving = all.iter().filter(|(_, evidence)| evidence.verdict == Some(Verdict::Serves));
+        let serving =
+            all.iter().filter(|(_, evidence)| evidence.verdict == Some(ProxyVerdict::Serves));
         let serving: BTreeSet<NodeId> = serving.map(|(node_id, _)| *node_id).collect();
         let standings = self.ports.borrow().clone();
         let has_outage = standings.values().any(|standing| !standing.outages.is_empty());
@@ -231,10 +235,12 @@ impl Known {
         let has_no_heartbeats = node.status.state != NodeState::Ready
             || (node.hold_until.is_some() && self.has_connected);
         let verdict = match answer {
-            Some(answer) if answer.check.is_serving => Some(Verdict::Serves),
-            Some(_) => (self.refusals >= REFUSALS_MIN).then_some(Verdict::Fails(Fault::ProxyDown)),
+            Some(answer) if answer.check.is_serving => Some(ProxyVerdict::Serves),
+            Some(_) => {
+                (self.refusals >= REFUSALS_MIN).then_some(ProxyVerdict::Fails(Fault::ProxyDown))
+            }
             None => (self.is_unreachable && has_no_heartbeats)
-                .then_some(Verdict::Fails(Fault::Unreachable)),
+                .then_some(ProxyVerdict::Fails(Fault::Unreachable)),
         };
         // The age counts from the question, so that a slow answer never passes for a restart.
         let started_at = |answer: Answer| {
@@ -282,7 +288,7 @@ mod tests {
     /// Each letter is an outcome, a second after the one before. The daemon says that the proxy `s`erves or that it does
     /// `n`ot, finds that it `h`angs, or gives no answer (`?`). A connection succeeds (`+`) or fails (`-`).
     #[track_caller]
-    fn check(node: &Node, outcomes: &str, expected: Option<Verdict>) {
+    fn check(node: &Node, outcomes: &str, expected: Option<ProxyVerdict>) {
         let mut known = Known::default();
         let mut now = Instant::now() + PROXY_TIMEOUT;
         for letter in outcomes.chars() {
@@ -303,10 +309,10 @@ mod tests {
     #[test]
     fn a_proxy_fails_by_hanging_or_by_two_bad_answers_in_a_row() {
         let node = testing::ready_node(NodeId::from_bits(1));
-        check(&node, "s", Some(Verdict::Serves));
+        check(&node, "s", Some(ProxyVerdict::Serves));
         check(&node, "snsn", None);
-        check(&node, "sh", Some(Verdict::Fails(Fault::ProxyDown)));
-        check(&node, "snn", Some(Verdict::Fails(Fault::ProxyDown)));
+        check(&node, "sh", Some(ProxyVerdict::Fails(Fault::ProxyDown)));
+        check(&node, "snn", Some(ProxyVerdict::Fails(Fault::ProxyDown)));
     }
 
     #[test]
@@ -317,9 +323,9 @@ mod tests {
     #[test]
     fn a_new_leader_tells_a_dead_machine_from_a_slow_one() {
         let unheard = testing::node(NodeId::from_bits(1));
-        check(&unheard, "-", Some(Verdict::Fails(Fault::Unreachable)));
+        check(&unheard, "-", Some(ProxyVerdict::Fails(Fault::Unreachable)));
         check(&unheard, "+??+", None);
-        check(&unheard, "-s", Some(Verdict::Serves));
+        check(&unheard, "-s", Some(ProxyVerdict::Serves));
     }
 
     #[test]
@@ -327,7 +333,7 @@ mod tests {
         let ready = testing::ready_node(NodeId::from_bits(1));
         let restarting = Node { hold_until: Some(Timestamp(0)), ..ready };
         check(&restarting, "+s???+", None);
-        check(&restarting, "+s???-", Some(Verdict::Fails(Fault::Unreachable)));
+        check(&restarting, "+s???-", Some(ProxyVerdict::Fails(Fault::Unreachable)));
         // A firewall has always kept the leader out.
         check(&restarting, "-s???-", None);
     }

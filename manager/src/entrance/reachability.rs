@@ -10,7 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use shoal_model::ingress_check::{CheckIngress, ConnectToIngress, IngressCheck};
 use shoal_model::query::NodeQuery as _;
 use shoal_model::{NodeId, NodeState};
-use shoal_rules::ingress_ports::{NodeWatch, Standings};
+use shoal_rules::ingress_ports::{IngressFindings, NodeWatch};
 use shoal_rules::records;
 use shoal_store::State;
 use shoal_transport::query::Nodes;
@@ -31,7 +31,7 @@ pub(crate) async fn run(context: Context, nodes: Nodes) {
         let nodes = nodes.clone();
         async move {
             term.cancel.run_until_cancelled(check_in_rounds(&term, &nodes)).await;
-            term.ingress.send_replace(Standings::new());
+            term.ingress.send_replace(IngressFindings::new());
         }
         .boxed()
     };

@@ -10,7 +10,7 @@ use shoal_model::condition::{ConditionKind, Subject};
 use shoal_model::route::RouteKey;
 use shoal_model::survey::Survey;
 use shoal_model::{NodeId, ServiceId, level};
-use shoal_rules::judge::{Alarm, Alarms, Lineup, Release, Trial, Verdicts, Watch};
+use shoal_rules::judge::{Alarm, Alarms, Lineup, Release, ReleaseVerdicts, Trial, Watch};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ pub(crate) struct JudgeLoop {
 impl JudgeLoop {
     /// Withdraws what this manager has found in an earlier term.
     pub(crate) fn new(netfeeds: NetFeeds, judgements: Judgements) -> Self {
-        judgements.publish(Verdicts::new(), BTreeMap::new(), Alarms::default());
+        judgements.publish(ReleaseVerdicts::new(), BTreeMap::new(), Alarms::default());
         Self {
             netfeeds,
             judgements,
@@ -113,7 +113,7 @@ impl JudgeLoop {
         let ingress = state.nodes().filter(|node| is_ingress_node(node) && !node.is_down());
         let nodes = ingress.map(|node| node.id).filter(|id| !self.without_proxy.contains(id));
         let nodes = BTreeSet::from_iter(nodes);
-        let mut verdicts = Verdicts::new();
+        let mut verdicts = ReleaseVerdicts::new();
         let mut alarms = Alarms { services: BTreeMap::new(), are_complete: now.elapsed >= WARM_UP };
         for (id, trial) in &mut self.trials {
             let rules = state.service(*id).and_then(|stored| trial.release.rules(stored, now.wall));

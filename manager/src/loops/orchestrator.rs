@@ -8,7 +8,7 @@ use super::silence::Silence;
 use crate::judgements::{Judgements, Subscription};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
 use shoal_model::{Node, ServiceId};
-use shoal_rules::judge::{Verdict, Verdicts};
+use shoal_rules::judge::{ReleaseVerdict, ReleaseVerdicts};
 use shoal_rules::orchestrator::plan_service;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
@@ -29,7 +29,7 @@ pub struct Orchestrator {
     /// When the loop began or last stalled, by its own clock.
     stalled_at: Duration,
     ignores_deadlines: bool,
-    verdicts: Subscription<Verdicts>,
+    verdicts: Subscription<ReleaseVerdicts>,
 }
 
 impl Orchestrator {
@@ -123,8 +123,8 @@ impl Reconciler for Orchestrator {
                 continue;
             };
             let verdict =
-                self.verdicts.seen().map(|all| Verdict::on(state, service, now.wall, all));
-            let verdict = verdict.unwrap_or(Verdict::NoObjection);
+                self.verdicts.seen().map(|all| ReleaseVerdict::on(state, service, now.wall, all));
+            let verdict = verdict.unwrap_or(ReleaseVerdict::NoObjection);
             let own = plan_service(state, service, now, steady_for, &down_for, verdict, ids);
             pass.actions.extend(own.actions);
             if let Some(wait) = own.wake_after {

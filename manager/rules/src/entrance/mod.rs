@@ -29,7 +29,7 @@ pub use members::{
     assumed, is_followed, is_ingress_node, is_out_of_service, runs_proxy, unchecked,
 };
 pub use paths::{is_cut_off, lacks_path};
-pub use standings::{Evidence, Verdict, settle, watched};
+pub use standings::{Evidence, ProxyVerdict, settle, watched};
 
 use shoal_model::Version;
 use shoal_model::command::{Object, StoreAction};

@@ -1,6 +1,6 @@
 //! Tells a proxy that can't reach its tasks from an application that fails. Only the first is a reason to move visitors.
 
-use crate::ingress_ports::Standings;
+use crate::ingress_ports::IngressFindings;
 use shoal_model::ingress::Outage;
 use shoal_model::{NodeId, TaskState};
 use shoal_store::State;
@@ -23,7 +23,7 @@ pub fn lacks_path(state: &State, suspects: &Suspects, node_id: NodeId, outage: &
 /// Whether the node has no path to the tasks of a route that one of the nodes in `serving` still answers.
 pub fn is_cut_off(
     state: &State,
-    standings: &Standings,
+    standings: &IngressFindings,
     suspects: &Suspects,
     serving: &BTreeSet<NodeId>,
     node_id: NodeId,

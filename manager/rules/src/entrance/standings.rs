@@ -24,7 +24,7 @@ const BALANCER_SEEN_WITHIN: Duration = Duration::from_secs(200);
 pub struct Evidence {
     /// A check of the node has ended, with whatever result.
     pub is_checked: bool,
-    pub verdict: Option<Verdict>,
+    pub verdict: Option<ProxyVerdict>,
     /// Whether visitors are kept from a port that routes need, or the proxy from its tasks, if that is known.
     pub is_blocked: Option<bool>,
     pub is_balanced: bool,
@@ -34,7 +34,7 @@ pub struct Evidence {
 
 /// Whether a node's proxy serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ProxyVerdict {
     Serves,
     Fails(Fault),
 }
@@ -126,8 +126,8 @@ fn next_member(
     let mut member = old.cloned().unwrap_or_else(|| newcomer(Standing::Serving, now));
     member.fault = match evidence.verdict {
         _ if node.is_down() => Some(Fault::NodeDown),
-        Some(Verdict::Fails(fault)) => Some(fault),
-        Some(Verdict::Serves) => None,
+        Some(ProxyVerdict::Fails(fault)) => Some(fault),
+        Some(ProxyVerdict::Serves) => None,
         None => member.fault,
     };
     if was.is_some_and(|was| was != Standing::Failed) && member.fault.is_some() {
@@ -157,7 +157,7 @@ fn next_member(
         member.since = now;
     }
     // A proxy that has just started has not seen the load balancer yet.
-    let is_forgotten = evidence.verdict == Some(Verdict::Serves)
+    let is_forgotten = evidence.verdict == Some(ProxyVerdict::Serves)
         && evidence.started_at.is_some_and(|start| now.since(start) > BALANCER_SEEN_WITHIN);
     member.is_balanced = evidence.is_balanced || (member.is_balanced && !is_forgotten);
     member

@@ -1,6 +1,6 @@
 //! The set of nodes in service, followed through time.
 
-use super::{Evidence, Verdict, change, current, depart, is_out_of_service, progress};
+use super::{Evidence, ProxyVerdict, change, current, depart, is_out_of_service, progress};
 use super::{is_settled, runs_proxy, settle, write};
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::entrance::{Awaited, Entrance, EntranceChange, Fault, LeaveProgress};
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const HOLD: Duration = Duration::from_secs(300);
-const SERVES: Option<Verdict> = Some(Verdict::Serves);
-const FAILS: Option<Verdict> = Some(Verdict::Fails(Fault::ProxyDown));
+const SERVES: Option<ProxyVerdict> = Some(ProxyVerdict::Serves);
+const FAILS: Option<ProxyVerdict> = Some(ProxyVerdict::Fails(Fault::ProxyDown));
 
 /// Three ingress nodes whose proxies serve, and a route.
 struct World {

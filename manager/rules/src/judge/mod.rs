@@ -20,6 +20,6 @@ mod trial;
 mod watch;
 
 pub use advice::canary_health;
-pub use release::{Lineup, Release, Verdict, Verdicts, unconfirmed_failures};
+pub use release::{Lineup, Release, ReleaseVerdict, ReleaseVerdicts, unconfirmed_failures};
 pub use trial::{REQUESTS_FOR_PROMOTION, Trial};
 pub use watch::{Alarm, Alarms, Degree, Watch};

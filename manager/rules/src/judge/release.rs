@@ -39,7 +39,7 @@ pub struct Lineup {
 
 /// What the requests say about a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ReleaseVerdict {
     /// Nothing speaks against the release. An update goes on, and a canary stays.
     NoObjection,
     /// The old tasks of an update must stay for a little longer.
@@ -53,7 +53,7 @@ pub enum Verdict {
 }
 
 /// The verdict on each release that is being judged.
-pub type Verdicts = BTreeMap<ServiceId, (Release, Verdict)>;
+pub type ReleaseVerdicts = BTreeMap<ServiceId, (Release, ReleaseVerdict)>;
 
 impl Release {
     /// The service's canary, or its update if that may roll back. `None` also while a proxy could be too old for a survey.
@@ -81,7 +81,7 @@ impl Release {
     }
 }
 
-/// The warning about an update that has gone on with [`Verdict::Unconfirmed`].
+/// The warning about an update that has gone on with [`ReleaseVerdict::Unconfirmed`].
 pub fn unconfirmed_failures(service: &Service) -> Option<String> {
     let status = service.update_status.as_ref()?;
     let goes_on = matches!(status.state, UpdateState::Updating | UpdateState::Completed);
@@ -93,7 +93,7 @@ pub fn unconfirmed_failures(service: &Service) -> Option<String> {
     ))
 }
 
-impl Verdict {
+impl ReleaseVerdict {
     /// Whether the update may still have to return to its old tasks.
     pub(crate) const fn keeps_old_tasks(self) -> bool {
         matches!(self, Self::Pending | Self::Failed(_))
@@ -108,7 +108,7 @@ impl Verdict {
     }
 
     /// The verdict that the orchestrator follows. An update that nobody has looked at yet has to wait for that.
-    pub fn on(state: &State, service: &Service, now: Timestamp, all: &Verdicts) -> Self {
+    pub fn on(state: &State, service: &Service, now: Timestamp, all: &ReleaseVerdicts) -> Self {
         let release = Release::of(state, service);
         let Some(release) = release.filter(|release| release.rules(service, now).is_some()) else {
             return Self::NoObjection;

@@ -1,6 +1,6 @@
 //! Generated traffic, from fixed seeds: what must be caught, and above all what must not.
 
-use super::release::{Lineup, Release, Rules, Verdict};
+use super::release::{Lineup, Release, ReleaseVerdict, Rules};
 use super::trial::Trial;
 use super::watch::{Degree, Watch};
 use shoal_model::survey::{BUCKETS, Compared, Counts, Tally, Versions};
@@ -166,7 +166,7 @@ fn what_earlier_tasks_have_left_unanswered_while_they_started_is_no_reason_for_a
     }
     let rules = Some(Rules { promote_after: None });
     let verdict = trial.assess(rules, &BTreeSet::from([node]), Duration::from_secs(55));
-    assert_eq!(verdict, Verdict::NoObjection);
+    assert_eq!(verdict, ReleaseVerdict::NoObjection);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn a_node_that_lies_and_then_withdraws_fails_no_release() {
     for nodes in [BTreeSet::from([honest, liar]), BTreeSet::from([honest])] {
         trial.add(liar, &lie, now);
         let verdict = trial.assess(Some(Rules { promote_after: None }), &nodes, now);
-        assert_eq!(verdict, Verdict::NoObjection);
+        assert_eq!(verdict, ReleaseVerdict::NoObjection);
     }
 }
 
@@ -417,13 +417,13 @@ fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
         }
         now += step;
         match trial.assess(Some(Rules { promote_after: site.promote_after }), &nodes, now) {
-            Verdict::NoObjection | Verdict::Unconfirmed(_) => {
+            ReleaseVerdict::NoObjection | ReleaseVerdict::Unconfirmed(_) => {
                 run.went_on = run.went_on.min(now);
                 run.last_went_on = now;
             }
-            Verdict::Pending => {}
-            Verdict::Failed(_) => run.failed = now,
-            Verdict::Proven(_) => run.proven = now,
+            ReleaseVerdict::Pending => {}
+            ReleaseVerdict::Failed(_) => run.failed = now,
+            ReleaseVerdict::Proven(_) => run.proven = now,
         }
     }
     Run { probes: trial.score().probes.new.sent, ..run }

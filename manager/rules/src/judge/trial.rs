@@ -7,7 +7,7 @@
 use super::evidence::{
     Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
 };
-use super::release::{Lineup, Release, Rules, Verdict};
+use super::release::{Lineup, Release, ReleaseVerdict, Rules};
 use super::stall::Stall;
 use super::statistics::{
     LARGE_SHARE, at_worst, failed_share, fails_most_unlike_old, is_clearly_worse, seems_worse,
@@ -168,11 +168,11 @@ impl Trial {
         rules: Option<Rules>,
         nodes: &BTreeSet<NodeId>,
         now: Duration,
-    ) -> Verdict {
+    ) -> ReleaseVerdict {
         self.wants_probes = self.canary.wants_probes(now);
         let Some(rules) = rules else {
             self.suspected_since = None;
-            return Verdict::NoObjection;
+            return ReleaseVerdict::NoObjection;
         };
         let has_second_node = nodes.len() > 1;
         let mut recent = Evidence::joined(self.recent.last(WINDOW, now));
@@ -192,7 +192,7 @@ impl Trial {
             self.failure = Some(self.score_with_unanswered());
         }
         if let Some(score) = self.failure {
-            return Verdict::Failed(score);
+            return ReleaseVerdict::Failed(score);
         }
         if !self.release.is_canary {
             return self.assess_update(nodes, now);
@@ -201,7 +201,7 @@ impl Trial {
         if is_due && !is_suspected && self.lineup.has_both() {
             return self.assess_promotion(&recent, has_second_node);
         }
-        Verdict::NoObjection
+        ReleaseVerdict::NoObjection
     }
 
     /// Raises or ends the alarm about a canary that fails a large share of its requests, and returns it.
@@ -315,13 +315,13 @@ impl Trial {
             && latest.probe_views(nodes.len() > 1).iter().all(confirms)
     }
 
-    fn assess_update(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> Verdict {
+    fn assess_update(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> ReleaseVerdict {
         if self.serves_nobody(nodes, now) {
             self.wants_probes = true;
             if self.compared_for(now) >= UNVISITED_FAILING_MAX {
                 self.failure = Some(self.score_with_unanswered());
             }
-            return self.failure.map_or(Verdict::Pending, Verdict::Failed);
+            return self.failure.map_or(ReleaseVerdict::Pending, ReleaseVerdict::Failed);
         }
         // A node that has not answered yet may be the one that has all the visitors.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
@@ -338,7 +338,7 @@ impl Trial {
             self.silent_for(now) >= SILENCE_NOTICED && (!is_quiet || score.probes.old.served > 0);
         let stalls = self.stall.lasted(now).is_some();
         if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
-            return Verdict::Pending;
+            return ReleaseVerdict::Pending;
         }
         // New tasks begin the count anew, and that must not let a version through which has served nothing so far.
         let is_unserved = score.probes.old.served > 0 && score.probes.new.served == 0;
@@ -356,18 +356,20 @@ impl Trial {
             if is_clearly_worse(score.visitors, false) {
                 self.unconfirmed.get_or_insert(score);
             }
-            return self.unconfirmed.map_or(Verdict::NoObjection, Verdict::Unconfirmed);
+            return self
+                .unconfirmed
+                .map_or(ReleaseVerdict::NoObjection, ReleaseVerdict::Unconfirmed);
         }
         self.wants_probes |=
             (is_quiet && self.lineup.has_both()) || self.compared_for(now) >= VISITORS_AWAITED_FOR;
-        Verdict::Pending
+        ReleaseVerdict::Pending
     }
 
-    fn assess_promotion(&mut self, recent: &Evidence, has_second_node: bool) -> Verdict {
+    fn assess_promotion(&mut self, recent: &Evidence, has_second_node: bool) -> ReleaseVerdict {
         let score = self.score();
         let is_well = |counts: Counts| failed_share(counts) < LARGE_SHARE;
         if !has_served_well(score) || !is_well(recent.score().visitors.new) {
-            return Verdict::NoObjection;
+            return ReleaseVerdict::NoObjection;
         }
         let has_served = |views: Vec<Versions<Counts>>, served_min: u64| {
             views.iter().all(|view| view.new.served >= served_min && is_well(view.new))
@@ -375,9 +377,9 @@ impl Trial {
         if has_served(self.total.visitor_views(has_second_node), REQUESTS_FOR_PROMOTION / 2)
             || has_served(recent.probe_views(has_second_node), PROBES_FOR_PROMOTION)
         {
-            return Verdict::Proven(score);
+            return ReleaseVerdict::Proven(score);
         }
         self.wants_probes = true;
-        Verdict::NoObjection
+        ReleaseVerdict::NoObjection
     }
 }

@@ -9,7 +9,7 @@ use super::updater::{fail_by_requests, with_status};
 use super::{global, replicated};
 use crate::Pass;
 use crate::access::Later;
-use crate::judge::Verdict;
+use crate::judge::ReleaseVerdict;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{Canary, UpdateStatus};
 use shoal_model::{Service, ServiceMode, TaskState};
@@ -54,7 +54,7 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
     // A canary that has a score could not be aborted, and waits for the user.
     let status = service.update_status.as_ref().filter(|status| status.score.is_none())?;
     match inputs.verdict {
-        Verdict::Failed(score) => {
+        ReleaseVerdict::Failed(score) => {
             let mut actions = fail_by_requests(inputs, status, score);
             let ends_canary = |action: &StoreAction| matches!(action, StoreAction::Update(Object::Service(new)) if new.canary().is_none());
             // The tasks end in the same entry, or they would get the traffic of the virtual address for a moment.
@@ -64,7 +64,7 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
             }
             Some(actions)
         }
-        Verdict::Proven(score) => {
+        ReleaseVerdict::Proven(score) => {
             if let Err(refusal) = Later::new(inputs.state).promotion(service) {
                 let message = format!(
                     "the canary is not promoted: {}; use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`",
@@ -83,6 +83,8 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
             };
             Some(vec![with_status(service, promoted)])
         }
-        Verdict::NoObjection | Verdict::Pending | Verdict::Unconfirmed(_) => None,
+        ReleaseVerdict::NoObjection | ReleaseVerdict::Pending | ReleaseVerdict::Unconfirmed(_) => {
+            None
+        }
     }
 }

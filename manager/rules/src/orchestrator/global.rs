@@ -1,6 +1,6 @@
 //! Global services: one task on every node that fits.
 
-use super::inputs::{Inputs, Place};
+use super::inputs::{Inputs, ReplicaKey};
 use super::new_task::TaskFactory;
 use super::places::{Occupancy, end, places};
 use crate::Pass;
@@ -17,8 +17,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let mut room = usize::try_from(nodes_max).unwrap_or(usize::MAX);
     for (place, tasks) in &places {
         let node = match place {
-            Place::Node(id) => inputs.state.node(*id),
-            Place::Slot(_) => None,
+            ReplicaKey::Node(id) => inputs.state.node(*id),
+            ReplicaKey::Slot(_) => None,
         };
         if room == 0 || !node.is_some_and(|node| placement_admits(node, placement)) {
             // A job that is done here must not run again when the node fits again.
@@ -40,13 +40,13 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let new = inputs
         .state
         .nodes()
-        .map(|node| (Place::Node(node.id), node))
+        .map(|node| (ReplicaKey::Node(node.id), node))
         .filter(|(place, node)| !places.contains_key(place) && takes(node))
         .map(|(place, _)| (place, None));
     let factory = TaskFactory::new(inputs);
     let refill = vacant.into_iter().filter(|(place, _)| match place {
-        Place::Node(id) => inputs.state.node(*id).is_some_and(|node| takes(node)),
-        Place::Slot(_) => false,
+        ReplicaKey::Node(id) => inputs.state.node(*id).is_some_and(|node| takes(node)),
+        ReplicaKey::Slot(_) => false,
     });
     for (place, not_before) in refill.chain(new).take(room) {
         pass.actions.extend(factory.create(place, not_before));

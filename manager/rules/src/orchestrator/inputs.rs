@@ -1,6 +1,6 @@
 //! The inputs of a decision about one service.
 
-use crate::judge::Verdict;
+use crate::judge::ReleaseVerdict;
 use crate::task::{is_released, longest_fence_timeout};
 use crate::{IdSource, Moment};
 use shoal_model::spec::OnPartition;
@@ -19,7 +19,7 @@ pub(crate) struct Inputs<'a> {
     /// For how long this leader has run without a stall. `None`: updates have no deadlines.
     pub(crate) steady_for: Option<Duration>,
     /// What the requests say about the update or the canary.
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: ReleaseVerdict,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) down_nodes: DownNodes<'a>,
     /// The spec versions of the tasks that the decision is about: all, except during a canary.
@@ -40,14 +40,14 @@ impl<'a> Inputs<'a> {
 
 /// Where one task of a service belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum ReplicaKey {
     /// A slot of a replicated service.
     Slot(u64),
     /// A node of a global service.
     Node(NodeId),
 }
 
-impl Place {
+impl ReplicaKey {
     /// The slot number that tasks of this place carry.
     pub(crate) const fn slot(self) -> u64 {
         match self {

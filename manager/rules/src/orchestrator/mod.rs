@@ -19,10 +19,10 @@ mod restart;
 mod updater;
 
 use crate::expansion;
-use crate::judge::Verdict;
+use crate::judge::ReleaseVerdict;
 use crate::{IdSource, Moment, Pass};
 pub use inputs::{DownNodes, NodePresence};
-use inputs::{Inputs, Place};
+use inputs::{Inputs, ReplicaKey};
 pub use places::{is_current, probation_left};
 pub use ports::missed_port;
 pub use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
@@ -39,7 +39,7 @@ pub fn plan_service(
     now: Moment,
     steady_for: Option<Duration>,
     down_for: &BTreeMap<NodeId, Duration>,
-    verdict: Verdict,
+    verdict: ReleaseVerdict,
     ids: &dyn IdSource,
 ) -> Pass {
     if service.pending_delete {
@@ -103,10 +103,10 @@ pub fn task_for_slot(
         service,
         now,
         steady_for: None,
-        verdict: Verdict::NoObjection,
+        verdict: ReleaseVerdict::NoObjection,
         ids,
         down_nodes,
         versions: 0..=u64::MAX,
     };
-    new_task::TaskFactory::new(&inputs).filled(Place::Slot(slot), TaskState::Running, None)
+    new_task::TaskFactory::new(&inputs).filled(ReplicaKey::Slot(slot), TaskState::Running, None)
 }

@@ -1,6 +1,6 @@
 //! A new task of a service.
 
-use super::inputs::{Inputs, Place};
+use super::inputs::{Inputs, ReplicaKey};
 use crate::defaults::route_ports;
 use crate::expansion::container_of;
 use shoal_model::command::{Object, StoreAction};
@@ -32,7 +32,7 @@ impl<'a> TaskFactory<'a> {
     /// values of its node make its spec too large.
     pub(crate) fn create(
         &self,
-        place: Place,
+        place: ReplicaKey,
         not_before: Option<Timestamp>,
     ) -> Option<StoreAction> {
         self.make(place, TaskState::Running, not_before)
@@ -41,7 +41,7 @@ impl<'a> TaskFactory<'a> {
     /// Works like [`Self::create`], but the task only gets ready to start.
     pub(crate) fn prepare(
         &self,
-        place: Place,
+        place: ReplicaKey,
         not_before: Option<Timestamp>,
     ) -> Option<StoreAction> {
         self.make(place, TaskState::Ready, not_before)
@@ -58,7 +58,7 @@ impl<'a> TaskFactory<'a> {
 
     fn make(
         &self,
-        place: Place,
+        place: ReplicaKey,
         desired: TaskState,
         not_before: Option<Timestamp>,
     ) -> Option<StoreAction> {
@@ -68,7 +68,7 @@ impl<'a> TaskFactory<'a> {
 
     pub(super) fn filled(
         &self,
-        place: Place,
+        place: ReplicaKey,
         desired: TaskState,
         not_before: Option<Timestamp>,
     ) -> Option<Task> {
@@ -82,7 +82,7 @@ impl<'a> TaskFactory<'a> {
     /// A pending task whose placeholders are not filled in.
     pub(super) fn unfilled(
         &self,
-        place: Place,
+        place: ReplicaKey,
         desired: TaskState,
         not_before: Option<Timestamp>,
     ) -> Task {
@@ -91,8 +91,8 @@ impl<'a> TaskFactory<'a> {
         let updating =
             service.update_status.as_ref().is_some_and(|update| update.state.is_moving());
         let node_id = match place {
-            Place::Slot(_) => None,
-            Place::Node(node_id) => Some(node_id),
+            ReplicaKey::Slot(_) => None,
+            ReplicaKey::Node(node_id) => Some(node_id),
         };
         Task {
             id: TaskId::from_bits(self.inputs.ids.bits()),

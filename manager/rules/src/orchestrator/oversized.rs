@@ -2,7 +2,7 @@
 //!
 //! Such a service is marked as failed and gets no new task until its spec changes. Its running tasks are left alone.
 
-use super::inputs::{Inputs, Place};
+use super::inputs::{Inputs, ReplicaKey};
 use super::new_task::TaskFactory;
 use super::updater::with_status;
 use crate::{Pass, expansion};
@@ -41,7 +41,7 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
 /// A task that shows the reason in `svc ps`. It is never wanted, so no node gets it.
 fn rejected_task(inputs: &Inputs<'_>, err: String) -> [StoreAction; 2] {
     let slot = u64::from(inputs.service.spec.mode != ServiceMode::Global);
-    let task = TaskFactory::new(inputs).unfilled(Place::Slot(slot), TaskState::Shutdown, None);
+    let task = TaskFactory::new(inputs).unfilled(ReplicaKey::Slot(slot), TaskState::Shutdown, None);
     let task_id = task.id;
     let at = inputs.now.wall;
     let status = TaskStatus { state: TaskState::Rejected, at, err, ..TaskStatus::default() };

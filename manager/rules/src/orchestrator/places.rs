@@ -1,8 +1,8 @@
 //! The places of a service and what becomes of the tasks in them.
 
-use super::inputs::{Inputs, NodePresence, Place, is_wanted};
+use super::inputs::{Inputs, NodePresence, ReplicaKey, is_wanted};
 use super::new_task::TaskFactory;
-use super::restart::{self, Verdict};
+use super::restart::{self, RestartDecision};
 use crate::defaults::{moved_port, route_ports};
 use crate::expansion::container_of;
 use crate::{Moment, Pass};
@@ -39,13 +39,13 @@ pub(crate) enum Occupancy {
 pub(crate) fn places<'a>(
     service: &Service,
     tasks: impl Iterator<Item = &'a Arc<Task>>,
-) -> BTreeMap<Place, PlaceTasks<'a>> {
-    let mut places: BTreeMap<Place, PlaceTasks<'a>> = BTreeMap::new();
+) -> BTreeMap<ReplicaKey, PlaceTasks<'a>> {
+    let mut places: BTreeMap<ReplicaKey, PlaceTasks<'a>> = BTreeMap::new();
     for task in tasks {
         let place = match (&service.spec.mode, task.node_id) {
-            (ServiceMode::Global, Some(node_id)) => Place::Node(node_id),
+            (ServiceMode::Global, Some(node_id)) => ReplicaKey::Node(node_id),
             (ServiceMode::Global, None) | (ServiceMode::Replicated { .. }, _) => {
-                Place::Slot(task.slot)
+                ReplicaKey::Slot(task.slot)
             }
         };
         places.entry(place).or_default().tasks.push(task);
@@ -146,13 +146,15 @@ impl<'a> PlaceTasks<'a> {
             };
             let replaced = kept.iter().chain(&stranded).any(|other| !is_standby(other));
             match restart::judge(inputs, &self.tasks, task) {
-                Verdict::Stay if replaced => pass.actions.push(end(task, TaskState::Shutdown)),
-                Verdict::Stay => {
+                RestartDecision::Stay if replaced => {
+                    pass.actions.push(end(task, TaskState::Shutdown))
+                }
+                RestartDecision::Stay => {
                     pass.actions
                         .extend(kept.iter().map(|standby| end(standby, TaskState::Shutdown)));
                     stays = true;
                 }
-                Verdict::Replace(at) => {
+                RestartDecision::Replace(at) => {
                     pass.actions.push(end(task, TaskState::Shutdown));
                     not_before = not_before.max(at);
                 }
@@ -212,7 +214,8 @@ impl<'a> PlaceTasks<'a> {
             pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
         } else if others.is_empty() {
             // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
-            pass.actions.extend(TaskFactory::new(inputs).prepare(Place::Slot(first.slot), None));
+            pass.actions
+                .extend(TaskFactory::new(inputs).prepare(ReplicaKey::Slot(first.slot), None));
         }
     }
 

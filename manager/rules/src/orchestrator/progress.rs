@@ -1,6 +1,6 @@
 //! How far each place of a service is in an update. The updater acts on this, and `svc explain` reports it.
 
-use super::inputs::{Place, is_wanted};
+use super::inputs::{ReplicaKey, is_wanted};
 use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
 use super::restart::ended_badly;
 use crate::Moment;
@@ -42,7 +42,7 @@ pub(super) enum Stage {
 
 /// The state of one place during an update.
 pub(super) struct Step<'a> {
-    pub(super) place: Place,
+    pub(super) place: ReplicaKey,
     pub(super) tasks: PlaceTasks<'a>,
     pub(super) stage: Stage,
     /// The wanted task of the current version.
@@ -129,7 +129,7 @@ impl<'a> Progress<'a> {
 
     /// The place of the last good task, as long as that task must stay: no new task has outlived its window, and
     /// another place still can do so or has failed to. Parallelism 0 asks to replace all tasks at once.
-    pub(super) fn last_good(&self) -> Option<Place> {
+    pub(super) fn last_good(&self) -> Option<ReplicaKey> {
         let mut new = self.steps.iter().filter_map(|step| step.new);
         let has_lasted = |task: &Task| self.window_left(task) == Some(Duration::ZERO);
         if self.service.rollout().parallelism == 0 || new.any(has_lasted) {
@@ -190,7 +190,7 @@ impl<'a> Progress<'a> {
         tasks.filter(|task| holds_node(task) && !self.awaits_lost_node(task))
     }
 
-    fn step(&self, place: Place, tasks: PlaceTasks<'a>) -> Step<'a> {
+    fn step(&self, place: ReplicaKey, tasks: PlaceTasks<'a>) -> Step<'a> {
         let all = || tasks.tasks.iter().map(|&task| &**task);
         let (mut new, old): (Vec<_>, Vec<_>) = all()
             .filter(|task| is_wanted(task))

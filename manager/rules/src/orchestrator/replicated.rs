@@ -1,6 +1,6 @@
 //! Replicated services: as many taken slots as replicas.
 
-use super::inputs::{Inputs, Place};
+use super::inputs::{Inputs, ReplicaKey};
 use super::new_task::TaskFactory;
 use super::places::{Occupancy, PlaceTasks, end, places};
 use crate::Pass;
@@ -111,7 +111,7 @@ fn fill(
     for (slot, start) in vacant.into_iter().chain(free).take(missing) {
         // A slot whose old task still stops is waited for; no other slot takes its place.
         if let Start::At(not_before) = start {
-            pass.actions.extend(factory.create(Place::Slot(slot), not_before));
+            pass.actions.extend(factory.create(ReplicaKey::Slot(slot), not_before));
         }
     }
 }

@@ -18,7 +18,7 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(60);
 
 /// The decision about an ended task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RestartDecision {
     /// The task is not replaced.
     Stay,
     /// The task gets a replacement, which must not start before the given time.
@@ -26,21 +26,21 @@ pub(crate) enum Verdict {
 }
 
 /// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place, oldest first.
-pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> Verdict {
+pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> RestartDecision {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
         // The task is not at fault, because its node is gone.
-        (TaskState::Orphaned, _) => return Verdict::Replace(None),
+        (TaskState::Orphaned, _) => return RestartDecision::Replace(None),
         (_, RestartCondition::None) => false,
         (TaskState::Complete | TaskState::Shutdown, RestartCondition::OnFailure) => false,
         (_, RestartCondition::OnFailure | RestartCondition::Any) => true,
     };
     if !again || is_spent(inputs, place, task) {
-        return Verdict::Stay;
+        return RestartDecision::Stay;
     }
     let wait =
         policy.delay_ns.map_or(Duration::ZERO, Duration::from_nanos).max(back_off(place, task));
-    Verdict::Replace((!wait.is_zero()).then(|| inputs.now.wall.plus(wait)))
+    RestartDecision::Replace((!wait.is_zero()).then(|| inputs.now.wall.plus(wait)))
 }
 
 /// The explicit number of attempts within the window is used up, counting local repairs and replacements.

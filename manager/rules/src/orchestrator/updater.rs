@@ -11,7 +11,7 @@ use super::inputs::{Inputs, is_wanted};
 use super::new_task::TaskFactory;
 use super::places::{end, is_current, is_live, probation_left};
 use super::progress::{Progress, Stage, Step};
-use super::restart::{Verdict, judge};
+use super::restart::{RestartDecision, judge};
 use crate::access::Later;
 use crate::allocator::{self, AllocationError};
 use crate::volumes::protection::for_rollback;
@@ -190,8 +190,8 @@ fn stop_old(step: &Step<'_>, pass: &mut Pass) {
 
 fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
     let not_before = match step.failures.last().map(|task| judge(inputs, &step.tasks.tasks, task)) {
-        Some(Verdict::Replace(at)) => at,
-        Some(Verdict::Stay) | None => None,
+        Some(RestartDecision::Replace(at)) => at,
+        Some(RestartDecision::Stay) | None => None,
     };
     TaskFactory::new(inputs).prepare(step.place, not_before)
 }
@@ -306,7 +306,7 @@ fn count(tasks: usize) -> String {
 
 /// Keeps the numbers that an update goes on against, for the user's warning.
 fn with_unconfirmed_failures(inputs: &Inputs<'_>, status: &UpdateStatus) -> Option<StoreAction> {
-    let crate::judge::Verdict::Unconfirmed(score) = inputs.verdict else { return None };
+    let crate::judge::ReleaseVerdict::Unconfirmed(score) = inputs.verdict else { return None };
     let score = Some(score);
     (status.score != score)
         .then(|| with_status(inputs.service, UpdateStatus { score, ..status.clone() }))

@@ -5,7 +5,7 @@
 //! `_acme-challenge` too.
 
 use crate::context::Context;
-use crate::providers::{AccessError, Dns, Edit, ProviderError, Zone, secret_text};
+use crate::dns_providers::{AccessError, Dns, Edit, ProviderError, Zone, secret_text};
 use shoal_http::{Client, Payload, Request, Url, successful};
 use shoal_model::certificate::DnsProvider;
 use shoal_model::dns_record::{Record, RecordData};
@@ -27,7 +27,7 @@ pub(super) struct Proof<'a> {
 
 /// Where the value was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ProofRecord {
     /// At `_acme-challenge`, or at the end of its aliases.
     Own,
     /// At a wildcard. It counts only for as long as the host has no records of its own.
@@ -85,10 +85,10 @@ impl Proof<'_> {
         provider: &DnsProvider,
         context: &Context,
         client: &Client,
-    ) -> Result<Place, RecordError> {
+    ) -> Result<ProofRecord, RecordError> {
         let done = if let DnsProvider::Hook { url, secret } = provider {
             let called = timeout(HOOK_TIMEOUT, self.call(context, client, url, secret.as_deref()));
-            called.await.unwrap_or(Err(Cause::HookSilent)).map(|()| Place::Own)
+            called.await.unwrap_or(Err(Cause::HookSilent)).map(|()| ProofRecord::Own)
         } else {
             Box::pin(self.write(provider, context)).await
         };
@@ -96,26 +96,26 @@ impl Proof<'_> {
     }
 
     /// The authority follows aliases, so the record belongs at their end.
-    async fn write(self, provider: &DnsProvider, context: &Context) -> Result<Place, Cause> {
+    async fn write(self, provider: &DnsProvider, context: &Context) -> Result<ProofRecord, Cause> {
         let dns = context.providers.dns_at(provider, &context.store.view(), &context.clock)?;
         let (zone, name) = dns.follow_aliases(&self.record()).await?;
         let is_alias = name != self.record();
         let above = if is_alias { None } else { dns.wildcard_above(&zone, self.domain()).await? };
         let Some((wildcard, records)) = above else {
             self.edit(&dns, &zone, &name).await?;
-            return Ok(Place::Own);
+            return Ok(ProofRecord::Own);
         };
         if !self.adds {
             // The host may have got records of its own in the meantime, so the value may be at both places.
             self.edit(&dns, &zone, &name).await?;
             return match self.edit_at_end(&dns, &wildcard).await {
-                Ok(()) | Err(ProviderError::NoZone { .. }) => Ok(Place::Own),
+                Ok(()) | Err(ProviderError::NoZone { .. }) => Ok(ProofRecord::Own),
                 Err(err) => Err(err.into()),
             };
         }
         if self.lives_on(&dns, &zone, &records).await? {
             match self.edit_at_end(&dns, &wildcard).await {
-                Ok(()) => return Ok(Place::Wildcard),
+                Ok(()) => return Ok(ProofRecord::Wildcard),
                 Err(ProviderError::NoZone { .. }) => {
                     return Err(Cause::ForeignWildcard {
                         name: self.domain().to_owned(),
@@ -130,7 +130,7 @@ impl Proof<'_> {
             }
         }
         self.edit(&dns, &zone, &name).await?;
-        Ok(Place::Own)
+        Ok(ProofRecord::Own)
     }
 
     /// Whether the host's domain does not exist, so that the wildcard with these records answers for all below it.

@@ -2,14 +2,14 @@
 //! take the next one.
 
 use super::authority::{disowns, is_final, is_gone, is_kind, may_be_due_to_the_request, words};
-use super::dns::{Place, Proof, RecordError};
+use super::dns::{Proof, ProofRecord, RecordError};
 use super::objects::write;
 use super::plan::{self, Setback};
 use super::rotation::replace_account;
 use super::settings::issuers_write;
 use super::web::{self, Web};
 use crate::context::Context;
-use crate::providers::{roots, secret_key};
+use crate::dns_providers::{roots, secret_key};
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
     ExternalAccountKey, Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
@@ -304,7 +304,9 @@ impl Attempt {
         let place = self.edit_record(dns, value, true).await?;
         tokio::time::sleep(dns.wait).await;
         // The name of a new route may have got its own records during the wait.
-        if place == Place::Wildcard && self.edit_record(dns, value, true).await? == Place::Own {
+        if place == ProofRecord::Wildcard
+            && self.edit_record(dns, value, true).await? == ProofRecord::Own
+        {
             tokio::time::sleep(dns.wait).await;
         }
         Ok(())
@@ -355,7 +357,7 @@ impl Attempt {
         dns: &DnsSettings,
         value: &str,
         adds: bool,
-    ) -> Result<Place, RecordError> {
+    ) -> Result<ProofRecord, RecordError> {
         let proof = Proof { host: &self.certificate.name, value, adds };
         let applied = proof.apply(&dns.provider, &self.context, &self.web.client).await;
         applied.inspect_err(|err| self.web.ask_wait(err.retry_after()))

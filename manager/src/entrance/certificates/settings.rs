@@ -1,6 +1,8 @@
 //! Checks the settings of certificates.
 
-use crate::providers::{AccessError, check_access, is_plain_url, roots, secret_key, secret_text};
+use crate::dns_providers::{
+    AccessError, check_access, is_plain_url, roots, secret_key, secret_text,
+};
 use shoal_http::Url;
 use shoal_model::Version;
 use shoal_model::certificate::{AcmeSettings, DnsProvider, Issuers};

@@ -1,6 +1,6 @@
 //! HTTP for orders: requests to the authority, and the leader's own look at a challenge.
 
-use crate::providers::retry_after_seconds;
+use crate::dns_providers::retry_after_seconds;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use http::header::{HOST, LOCATION, RETRY_AFTER};

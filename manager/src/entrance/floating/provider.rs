@@ -1,7 +1,7 @@
 //! Has a provider route a floating address to a node: by Hetzner's Cloud API, or through a hook.
 
 use crate::context::Context;
-use crate::providers::{
+use crate::dns_providers::{
     AccessError, Hetzner, ProviderError, check_access, is_plain_url, retry_after_seconds, roots,
     secret_text,
 };

@@ -1,7 +1,7 @@
 //! One look at a name's records, and the change that follows from it.
 
 use crate::context::Context;
-use crate::providers::{Dns, Edit, ProviderError, Zone, dns_provider, ttl_min};
+use crate::dns_providers::{Dns, Edit, ProviderError, Zone, dns_provider, ttl_min};
 use shoal_model::Timestamp;
 use shoal_model::command::StoreAction;
 use shoal_model::dns_name::DnsName;

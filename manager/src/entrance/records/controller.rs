@@ -2,7 +2,7 @@
 
 use super::attempt::{Attempt, Setback};
 use crate::context::Context;
-use crate::providers::ProviderError;
+use crate::dns_providers::ProviderError;
 use crate::runner::{Jobs, Reconciler};
 use futures_util::FutureExt as _;
 use shoal_backoff::Backoff;

@@ -185,7 +185,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         lost_quorum: Default::default(),
         judgements: Default::default(),
         ingress: Default::default(),
-        providers: crate::providers::Providers::default(),
+        providers: crate::dns_providers::Providers::default(),
         budgets: crate::claims::Budgets::default(),
         turns: Arc::default(),
         cancel: cancel.clone(),

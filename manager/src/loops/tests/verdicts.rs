@@ -6,7 +6,7 @@ use crate::judgements::Judgements;
 use shoal_model::spec::{FailureAction, UpdateOrder};
 use shoal_model::survey::{Counts, Score, Versions};
 use shoal_model::{ServiceMode, ServiceSpec};
-use shoal_rules::judge::{Release, Verdict};
+use shoal_rules::judge::{Release, ReleaseVerdict};
 use shoal_rules::service::update;
 
 const SCORE: Score = {
@@ -33,7 +33,7 @@ fn release(world: &mut World, change: fn(&mut ServiceSpec)) {
     play(world, "wait 30");
 }
 
-fn pronounce(world: &mut World, judgements: &Judgements, verdict: Verdict) {
+fn pronounce(world: &mut World, judgements: &Judgements, verdict: ReleaseVerdict) {
     let service = world.service("web");
     let release = Release::of(&world.state, &service).unwrap();
     judgements.verdicts.send_replace([(service.id, (release, verdict))].into());
@@ -47,7 +47,7 @@ fn the_old_tasks_stay_until_the_verdict_and_are_all_that_is_left_of_a_failed_upd
         let before = running(&world, "old");
         release(&mut world, |_| {});
         assert_eq!(counts(&world), (before.len(), 1));
-        pronounce(&mut world, &judgements, Verdict::Failed(SCORE));
+        pronounce(&mut world, &judgements, ReleaseVerdict::Failed(SCORE));
         play(&mut world, "state web rollback_completed");
         assert_eq!((running(&world, "old"), counts(&world).1), (before.clone(), 0));
         let status = world.service("web").update_status.clone().unwrap();
@@ -57,7 +57,7 @@ fn the_old_tasks_stay_until_the_verdict_and_are_all_that_is_left_of_a_failed_upd
         // The verdict on the last release says nothing about the next one.
         release(&mut world, |_| {});
         assert_eq!(counts(&world), (before.len(), 1));
-        pronounce(&mut world, &judgements, Verdict::NoObjection);
+        pronounce(&mut world, &judgements, ReleaseVerdict::NoObjection);
         play(&mut world, "state web completed");
     }
 }
@@ -80,7 +80,7 @@ fn a_canary_is_aborted_or_promoted_by_its_verdict() {
     let (mut world, judgements) = judged_shop(4);
     let before = running(&world, "old");
     start(&mut world, "new", 25);
-    pronounce(&mut world, &judgements, Verdict::Failed(SCORE));
+    pronounce(&mut world, &judgements, ReleaseVerdict::Failed(SCORE));
     play(&mut world, "state web rollback_completed");
     assert_eq!((running(&world, "old"), counts(&world).1), (before, 0));
 
@@ -89,7 +89,7 @@ fn a_canary_is_aborted_or_promoted_by_its_verdict() {
         service.spec.update.failure_action = FailureAction::Continue;
     });
     start(&mut world, "new", 25);
-    pronounce(&mut world, &judgements, Verdict::Proven(SCORE));
+    pronounce(&mut world, &judgements, ReleaseVerdict::Proven(SCORE));
     play(&mut world, "state web completed");
     assert_eq!(counts(&world), (0, 4));
 }

@@ -21,7 +21,7 @@ use shoal_model::stack::{
 };
 use shoal_model::survey::Score;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, Timestamp};
-use shoal_rules::judge::Verdict;
+use shoal_rules::judge::ReleaseVerdict;
 use shoal_rules::{Moment, orchestrator};
 use shoal_store::consensus::Consensus as _;
 use std::collections::BTreeMap;
@@ -177,7 +177,7 @@ async fn a_failed_update_rolls_back_unless_that_brings_what_a_deployer_may_not_h
     ] {
         let world = giving_up_claims().await;
         meanwhile.happen(&world).await;
-        let status = judge(&world, Verdict::Failed(Score::default())).await;
+        let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
         let is_back = world.store.view().service(APP).unwrap().spec.routes == claiming().routes;
         assert_eq!(is_back, refusal.is_none(), "{meanwhile:?}: {status:?}");
         if let Some(words) = refusal {
@@ -197,7 +197,7 @@ async fn a_later_version_does_not_hide_that_a_deployer_has_given_a_route_up() {
         as_dan(&world, update(&world, APP, pad)).await.unwrap();
         Meanwhile::HostIsTaken.happen(&world).await;
         update_as_root(&world, |spec| spec.task.force_update = 1).await;
-        let status = judge(&world, Verdict::Failed(Score::default())).await;
+        let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
         assert!(status.message.contains(HOST_IS_TAKEN), "{padding}: {status:?}");
     }
 }
@@ -212,7 +212,7 @@ async fn an_admins_update_of_a_deployers_service_rolls_back_as_ever() {
     };
     update_as_root(&world, privileged).await;
     Meanwhile::HostIsTaken.happen(&world).await;
-    let status = judge(&world, Verdict::Failed(Score::default())).await;
+    let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
     assert_eq!(status.state, UpdateState::RollbackStarted, "{status:?}");
 }
 
@@ -261,11 +261,11 @@ async fn a_canary_is_always_aborted_and_promotes_itself_only_while_its_author_co
         let change = update(&world, APP, |spec| spec.task.container.mounts.clear());
         as_dan(&world, UpdateService { canary: Some(10), ..change }).await.unwrap();
         meanwhile.happen(&world).await;
-        let status = judge(&world, Verdict::Proven(Score::default())).await;
+        let status = judge(&world, ReleaseVerdict::Proven(Score::default())).await;
         assert_eq!(status.canary.is_some(), refusal.is_some(), "{meanwhile:?}: {status:?}");
         let Some(words) = refusal else { continue };
         assert!(status.message.contains(words), "{meanwhile:?}: {status:?}");
-        let status = judge(&world, Verdict::Failed(Score::default())).await;
+        let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
         assert_eq!(status.state, UpdateState::RollbackStarted, "{meanwhile:?}: {status:?}");
     }
 }
@@ -419,7 +419,7 @@ fn member(world: &World, name: &str) -> Member {
 }
 
 /// Lets the orchestrator act on a verdict about [`APP`], and returns the status of its update.
-async fn judge(world: &World, verdict: Verdict) -> UpdateStatus {
+async fn judge(world: &World, verdict: ReleaseVerdict) -> UpdateStatus {
     let state = world.store.view();
     let now = Moment::from(Timestamp(1));
     let (service, ids) = (state.service(APP).unwrap(), CountingIds::after(1 << 50));

@@ -6,7 +6,7 @@ use shoal_model::control::request::{
     AddProvider, GetLoginProviders, ListProviders, LogInByProvider, RemoveProvider,
 };
 use shoal_rules::Failure;
-use shoal_rules::providers::{login, settings};
+use shoal_rules::login_providers::{login, settings};
 use shoal_store::State;
 
 impl Handler for ListProviders {
