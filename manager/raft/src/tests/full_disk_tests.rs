@@ -57,11 +57,8 @@ fn fill(path: &Path) {
 }
 
 #[tokio::test]
-async fn as_root_a_full_file_system_stops_the_role_and_room_brings_it_back() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: mounting a file system takes root");
-        return;
-    }
+async fn root_a_full_file_system_stops_the_role_and_room_brings_it_back() {
+    assert!(nix::unistd::geteuid().is_root(), "mounting a file system takes root");
     let disk = SmallDisk::new();
     let mut cluster = Cluster::in_dir(disk.path());
     cluster.start(1).await.unwrap();

@@ -12,7 +12,7 @@ const FIRST: &str = "SHOAL_RAFT_KILL_FIRST";
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "only runs as a child of `acknowledged_writes_survive_kill_9`"]
 async fn child_writes() {
-    let Ok(dir) = std::env::var(DIR) else { return };
+    let dir = std::env::var(DIR).unwrap();
     let first: u64 = std::env::var(FIRST).unwrap().parse().unwrap();
     let mut cluster = Cluster::in_dir(dir.into());
     cluster.start(1).await.unwrap();
