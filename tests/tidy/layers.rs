@@ -26,3 +26,49 @@ fn loops_never_import_control() {
     let wrong: Vec<_> = wrong.map(|import| (import.from, import.item)).collect();
     assert!(wrong.is_empty(), "move these items into `manager/rules`, or pass them in: {wrong:#?}");
 }
+
+/// The ways to refuse a request, other than for a missing object or a missing leader.
+const REFUSALS: [(&str, &str); 9] = [
+    ("Failure", "precondition"),
+    ("Failure", "invalid"),
+    ("Failure", "out_of_date"),
+    ("ErrorCode", "FailedPrecondition"),
+    ("ErrorCode", "InvalidArgument"),
+    ("ErrorCode", "AlreadyExists"),
+    ("ErrorCode", "Conflict"),
+    ("ErrorCode", "PermissionDenied"),
+    ("ErrorCode", "ResourceExhausted"),
+];
+
+/// Each of these files of `control` has one refusal, which passes on what no rule can know.
+const REPORTERS: [&str; 6] = [
+    // A receiver did not take the test.
+    "alert.rs",
+    // The clients of the authority and of the DNS provider can't use the settings.
+    "certificate.rs",
+    // An external authority did not sign.
+    "cluster.rs",
+    // A node did not send its new key.
+    "feeds.rs",
+    // A registry did not confirm an image.
+    "images.rs",
+    // A key could not be generated.
+    "port.rs",
+];
+
+#[test]
+fn control_leaves_refusals_to_the_rules() {
+    let mut found = Vec::new();
+    for (name, code) in production_files() {
+        let Some(name) = name.strip_prefix("manager/src/control/") else { continue };
+        // These two only carry requests and their errors between nodes.
+        if ["forward.rs", "server.rs"].contains(&name) {
+            continue;
+        }
+        let tokens: Vec<_> = code.split_whitespace().collect();
+        let refusals = tokens.windows(4).filter(|path| REFUSALS.contains(&(path[0], path[3])));
+        found.extend(refusals.map(|_| name.to_owned()));
+    }
+    found.sort();
+    assert_eq!(found, REPORTERS, "decide in a pure function in `manager/rules/src/requests`");
+}

@@ -118,7 +118,7 @@ pub(crate) fn task_ends(state: &State, stored: &Service) -> Vec<StoreAction> {
 }
 
 /// The refusal of what must wait for the end of a canary.
-pub fn undecided(service: &Service) -> Failure {
+pub(crate) fn undecided(service: &Service) -> Failure {
     let name = &service.spec.name;
     Failure::precondition(format!(
         "service `{name}` has a canary: first use `shoal svc rollout promote {name}` or `shoal svc \

@@ -49,7 +49,7 @@ impl Failure {
     }
 
     /// The object is newer than the one that the caller read.
-    pub fn out_of_date(kind: &str, name: &str) -> Self {
+    pub(crate) fn out_of_date(kind: &str, name: &str) -> Self {
         Self::new(
             ErrorCode::Conflict,
             format!(

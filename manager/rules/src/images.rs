@@ -83,7 +83,7 @@ fn judge<'a>(
 }
 
 /// The patterns that the stack is allowed, and that match an image of `specs`.
-pub fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]) -> Vec<String> {
+pub(crate) fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]) -> Vec<String> {
     let images = specs.iter().flat_map(|spec| spec.task.container.images());
     let names: BTreeSet<_> = images.filter_map(|image| parse_unambiguous(image)).collect();
     let is_used = |pattern: &&str| names.iter().any(|name| stack_images::matches(pattern, name));
@@ -140,7 +140,7 @@ pub(crate) fn check_credentials(
 }
 
 /// What must be confirmed for the images of `spec`, each with whether the spec's credentials are for its registry.
-pub fn proofs(state: &State, stack: &str, spec: &ServiceSpec) -> BTreeSet<(Proof, bool)> {
+pub(crate) fn proofs(state: &State, stack: &str, spec: &ServiceSpec) -> BTreeSet<(Proof, bool)> {
     let own = Reference::parse(&spec.task.container.image).ok();
     let due = spec.task.container.images().filter_map(|image| proof(state, stack, image).ok()?);
     let with_credentials = |proof: Proof| {

@@ -3,6 +3,8 @@
 //! The control API and the control loops both call these, so a rule holds whoever makes the change.
 //!
 //! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
+//! * [`requests`] turns the request of a user into writes, or refuses it.
+//! * [`quorum`] says whether the managers keep their majority.
 //! * [`access`] says what a caller who is no admin may do and see.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
 //! * `allowance` changes what stacks are allowed beyond the list for deployers, and `allowance_users` says who loses by that.
@@ -53,7 +55,7 @@ pub mod allocator;
 pub mod allowance;
 mod allowance_users;
 pub mod arguments;
-pub mod canary;
+mod canary;
 pub mod crashes;
 pub mod defaults;
 pub mod deployment;
@@ -78,7 +80,9 @@ pub mod port;
 pub mod preview;
 pub mod preview_removal;
 pub mod progress;
+pub mod quorum;
 pub mod records;
+pub mod requests;
 pub mod rollback;
 pub mod secret;
 pub mod service;

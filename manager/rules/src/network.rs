@@ -44,7 +44,7 @@ pub fn creation(
 }
 
 /// The removals of the leases of a network in which nothing has an address any more.
-pub fn idle_leases<'a>(
+pub(crate) fn idle_leases<'a>(
     state: &'a State,
     network: &Network,
 ) -> impl Iterator<Item = StoreAction> + use<'a> {

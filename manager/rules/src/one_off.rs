@@ -219,7 +219,7 @@ pub fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration
 }
 
 /// The action that asks the task to stop for good, unless that was asked already.
-pub fn end(task: &Task) -> Option<StoreAction> {
+pub(crate) fn end(task: &Task) -> Option<StoreAction> {
     let desired = TaskState::Remove;
     (task.desired < desired).then_some(StoreAction::SetDesired { task_id: task.id, desired })
 }

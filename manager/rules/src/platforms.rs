@@ -22,7 +22,7 @@ enum Demand {
 
 /// Plans a build that the node `caller` leads. The platforms depend only on the cluster, so every manager builds the
 /// same ones.
-pub fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) -> BuildPlan {
+pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) -> BuildPlan {
     let own = state.node(caller).and_then(|node| node.platform()).unwrap_or_default();
     let mut parts = Vec::new();
     for (platform, demand) in demands(state, wanted) {

@@ -33,7 +33,7 @@ pub fn id_after(state: &State, request: &DeployStack) -> Option<StackId> {
 ///
 /// # Errors
 /// The request would give an expiry to a stack that exists, or the preview is being removed.
-pub fn expiry_after(
+pub(crate) fn expiry_after(
     state: &State,
     request: &DeployStack,
     now: Timestamp,

@@ -101,7 +101,7 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
 }
 
 /// A warning for each secret of which a service with this spec lacks the newest data, [with reason](lacks_doubtful_data).
-pub fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     // A job chooses its data anew for each run.
     let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
     let warning = |used: &SecretRef| {
@@ -123,7 +123,7 @@ pub(crate) fn revision_for_run(state: &State, used: &SecretRef) -> u64 {
 
 /// Whether the secret or config has newer data than `used`, with which a one-off job has failed or from which a service was rolled
 /// back, and with which no job has completed. That data may be a typo, so only a change that brings it may hand it out.
-pub fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
+pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let id = used.id;
     let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
     if used.revision >= newest {

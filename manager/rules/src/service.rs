@@ -155,7 +155,11 @@ fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(
 }
 
 /// Adds a run of a scheduled job, which the orchestrator begins.
-pub fn request_run(service: &mut Service, request: u64, now: Timestamp) -> Result<(), Failure> {
+pub(crate) fn request_run(
+    service: &mut Service,
+    request: u64,
+    now: Timestamp,
+) -> Result<(), Failure> {
     let name = &service.spec.name;
     let Some(schedule) = &service.spec.schedule else {
         return Err(Failure::precondition(format!(

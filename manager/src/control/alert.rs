@@ -3,8 +3,8 @@
 use super::handler::{Call, Handler};
 use crate::alerts::send;
 use shoal_model::Meta;
-use shoal_model::alert::{Message, Outbox, Receiver, Silence};
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::alert::{Message, Receiver, Silence};
+use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::only_match;
 use shoal_model::control::request::{
     AddReceiver, AddSilence, ListReceivers, ListSilences, RemoveReceiver, RemoveSilence,
@@ -12,11 +12,9 @@ use shoal_model::control::request::{
 };
 use shoal_model::id::MessageId;
 use shoal_model::rpc::ErrorCode;
+use shoal_rules::requests::alert::{add_receiver, add_silence};
 use shoal_rules::{Failure, validate};
 use shoal_store::State;
-
-const RECEIVERS_MAX: usize = 16;
-const SILENCES_MAX: usize = 100;
 
 impl Handler for ListReceivers {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Receiver>, Failure> {
@@ -33,28 +31,8 @@ impl Handler for ListReceivers {
 
 impl Handler for AddReceiver {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, spec } = self;
-        validate::receiver(&spec)?;
-        let decide = |state: &State| {
-            if state.receiver(id).is_some() {
-                return Ok((Vec::new(), ()));
-            }
-            if state.receiver_by_name(&spec.name).is_some() {
-                let message = format!(
-                    "receiver `{}` exists already: choose another name with `--name`, or remove it",
-                    spec.name
-                );
-                return Err(Failure::new(ErrorCode::AlreadyExists, message));
-            }
-            if state.receivers().count() >= RECEIVERS_MAX {
-                return Err(full(RECEIVERS_MAX, "receivers", "rm"));
-            }
-            let meta = Meta::default();
-            let spec = (*spec).clone();
-            let outbox = Outbox::default();
-            let receiver = Object::Receiver(Box::new(Receiver { id, meta, spec, outbox }));
-            Ok((vec![StoreAction::Create(receiver)], ()))
-        };
+        validate::receiver(&self.spec)?;
+        let decide = |state: &State| Ok((add_receiver(state, &self)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -100,19 +78,7 @@ impl Handler for AddSilence {
         let author = call.context.author.as_deref().cloned();
         let silence =
             Silence { id, meta: Meta::default(), spec, until: now.plus(duration), author };
-        let decide = |state: &State| {
-            if state.silence(id).is_some() {
-                return Ok((Vec::new(), ()));
-            }
-            // Those that have ended do no harm, so they need no timer and go here.
-            let ended = state.silences().filter(|it| it.until <= now);
-            let mut actions: Vec<_> = ended.map(|it| remove(ObjectKey::Silence(it.id))).collect();
-            if state.silences().count() - actions.len() >= SILENCES_MAX {
-                return Err(full(SILENCES_MAX, "silences", "unsilence"));
-            }
-            actions.push(StoreAction::Create(Object::Silence(Box::new(silence.clone()))));
-            Ok((actions, ()))
-        };
+        let decide = |state: &State| Ok((add_silence(state, &silence, now)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -131,10 +97,4 @@ impl Handler for RemoveSilence {
 
 const fn remove(key: ObjectKey) -> StoreAction {
     StoreAction::Remove { key, version: None }
-}
-
-fn full(bound: usize, objects: &str, verb: &str) -> Failure {
-    Failure::precondition(format!(
-        "a cluster has at most {bound} {objects}: remove one with `shoal alert {verb}`"
-    ))
 }

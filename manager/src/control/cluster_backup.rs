@@ -7,44 +7,17 @@ use shoal_model::control::request::{
     BackUpCluster, CheckClusterBackup, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
     SetClusterBackup,
 };
-use shoal_model::volume::checks::{Attempt, StateRehearsals};
-use shoal_model::volume::status::{self, BackupRecord, Backups};
-use shoal_rules::{Failure, no_cluster, validate};
+use shoal_model::volume::checks::Attempt;
+use shoal_model::volume::status::{self, BackupRecord};
+use shoal_rules::requests::cluster_backup::{check_policy, set_policy, want_backup, want_check};
+use shoal_rules::{Failure, no_cluster};
 use shoal_store::State;
-
-/// Maximum bytes of a schedule's times.
-const SCHEDULE_BYTES_MAX: usize = 256;
 
 impl Handler for SetClusterBackup {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let policy = self.0.map(|it| *it);
         let now = call.context.clock.now();
-        if let Some(schedule) = policy.as_ref().and_then(|policy| policy.schedule.as_ref()) {
-            let invalid = |why: String| Failure::invalid(format!("`Schedule`: {why}"));
-            if schedule.times.len() > SCHEDULE_BYTES_MAX {
-                return Err(invalid(format!(
-                    "at most {SCHEDULE_BYTES_MAX} characters are allowed"
-                )));
-            }
-            schedule.check_times().map_err(|err| invalid(err.to_string()))?;
-        }
-        if let Some(policy) = &policy {
-            validate::check_period("CheckEvery", policy.check_every)?;
-            validate::check_period("VerifyEvery", policy.verify_every)?;
-        }
-        change(call, |state, cluster| {
-            let before = std::mem::replace(&mut cluster.backup_policy, policy.clone());
-            let own = policy.as_ref().map(|policy| &policy.repository);
-            own.map_or(Ok(()), |own| state.check_cluster_repository(own))
-                .map_err(Failure::invalid)?;
-            // The records are about one repository.
-            if before.map(|it| it.repository.location).as_ref() != own.map(|it| &it.location) {
-                cluster.backups = Backups { handled_until: now, ..Backups::default() };
-                cluster.rehearsals = StateRehearsals::default();
-            }
-            Ok(())
-        })
-        .await
+        check_policy(&self)?;
+        change(call, |state, cluster| set_policy(state, cluster, &self, now)).await
     }
 }
 
@@ -52,20 +25,7 @@ impl Handler for BackUpCluster {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(id) = self;
         let now = call.context.clock.now();
-        change(call, |_, cluster| {
-            if cluster.backup_policy.is_none() {
-                return Err(Failure::precondition(
-                    "the cluster's state has no repository: name one with `shoal swarm backup --to URL`",
-                ));
-            }
-            let backups = &mut cluster.backups;
-            let ended = [backups.last_success.as_ref().map(|last_success| last_success.id), backups.last_failure.as_ref().map(|failure| failure.id)];
-            if backups.wanted != Some(id) && !ended.contains(&Some(id)) {
-                (backups.wanted, backups.handled_until) = (Some(id), now);
-            }
-            Ok(())
-        })
-        .await
+        change(call, |_, cluster| want_backup(cluster, id, now)).await
     }
 }
 
@@ -92,19 +52,7 @@ impl Handler for EndClusterBackup {
 impl Handler for CheckClusterBackup {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(id) = self;
-        change(call, |_, cluster| {
-            if cluster.backups.last_success.is_none() {
-                return Err(Failure::precondition(
-                    "the cluster's state has no backup to check: make one with `shoal swarm backup`",
-                ));
-            }
-            if !cluster.backups.checks.knows(id) {
-                cluster.backups.checks.wanted = Some(id);
-                cluster.rehearsals.wanted = Some(id);
-            }
-            Ok(())
-        })
-        .await
+        change(call, |_, cluster| want_check(cluster, id)).await
     }
 }
 

@@ -5,17 +5,17 @@ use crate::context::Context;
 use crate::quorum;
 use futures_util::future::BoxFuture;
 use shoal_model::access::Actor;
-use shoal_model::codec::{self, CodecError};
 use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest};
 use shoal_model::error::printable;
-use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Author, NodeId, NodeRole};
 use shoal_rules::access::Gate;
-use shoal_rules::{Effect, Failure, level_refusal, rpc_error};
+use shoal_rules::quorum::outage;
+use shoal_rules::requests::admission::{check_level, check_senders};
+use shoal_rules::{Effect, Failure, rpc_error};
+use shoal_store::State;
 use shoal_store::consensus::Leadership;
-use shoal_store::{State, role_now};
 use shoal_transport::{Connector, Expect, RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,7 +143,7 @@ impl ControlApi {
         let members = self.context.consensus.members();
         let state = self.context.store.view();
         let members = quorum::probe(&*self.connector, members, self.node_id).await;
-        let Some(mut message) = quorum::outage(&members, |id| state.node_name(id)) else {
+        let Some(mut message) = outage(&members, |id| state.node_name(id)) else {
             return error;
         };
         if was_sent {
@@ -185,14 +185,7 @@ impl ControlApi {
     ) -> Result<Answer, Failure> {
         let ForwardedRequest { caller, user, repeated, request, credential } = forwarded;
         let needed = if is_of_any_node(&request) { NodeRole::Worker } else { NodeRole::Manager };
-        for (id, needed) in [(forwarder, NodeRole::Manager), (caller, needed)] {
-            let role = state.node(id).map(|node| role_now(node));
-            if id != self.node_id && role != Some(needed) && role != Some(NodeRole::Manager) {
-                let what = if needed == NodeRole::Manager { "manager" } else { "node" };
-                let message = format!("node `{id}` is not a {what} of this cluster");
-                return Err(Failure::new(ErrorCode::PermissionDenied, message));
-            }
-        }
+        check_senders(state, self.node_id, forwarder, (caller, needed))?;
         let access =
             state.access_of(credential, self.context.clock.now()).map_err(RpcError::from)?;
         // The author's node is the one that the transport has authenticated. `caller` is only that node's claim.
@@ -276,30 +269,6 @@ const fn is_guard(request: &ControlRequest) -> bool {
             | ControlRequest::ListStacks(_)
             | ControlRequest::PlanReplacement(_)
     )
-}
-
-/// Refuses requests and settings that some node does not support. The leader may be that node, and could not read the request.
-fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> {
-    let agreed = state.feature_level();
-    if agreed.max(managers_level(state, request)) < request.feature_level() {
-        return Err(level_refusal(state, "this command", request.feature_level()));
-    }
-    if agreed < FEATURE_LEVEL
-        && let Err(CodecError::NeedsLevel { level }) = codec::encode_at(agreed, request)
-    {
-        return Err(level_refusal(state, "a setting", level));
-    }
-    Ok(())
-}
-
-/// A restore stores nothing new, so it needs only a leader that can read it. It must not wait for the upgrade of a
-/// node that is lost. For other requests this is zero.
-fn managers_level(state: &State, request: &ControlRequest) -> u32 {
-    if !matches!(request, ControlRequest::RestoreVolumes(_)) {
-        return 0;
-    }
-    let managers = state.nodes().filter(|node| node.manager.is_some() && !node.is_down());
-    managers.map(|node| shoal_model::level::of_node(node)).min().unwrap_or(0)
 }
 
 /// Requests that any node may make, about itself only ([`Method::Attach`]).

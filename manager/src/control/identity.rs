@@ -1,13 +1,15 @@
 //! Users, tokens and their credentials. No answer holds a digest.
 
 use super::handler::{Call, Handler};
-use shoal_model::CredentialId;
-use shoal_model::access::{Credential, CredentialView, GrantChange, IdentityKind, IdentityView};
+use shoal_model::access::{Credential, CredentialView, IdentityView};
 use shoal_model::control::request::{
     ChangeGrants, CreateBrowserLink, CreateIdentity, InviteAgain, ListIdentities, LogOut,
     RedeemBrowserLink, RedeemInvitation, RemoveCredential, RemoveIdentity,
 };
 use shoal_rules::identities::{credentials, lifecycle};
+use shoal_rules::requests::identity::{
+    grant_change, identity_removal, login_removal, logout, own_credential,
+};
 use shoal_rules::{Failure, login_providers};
 use shoal_store::State;
 
@@ -45,16 +47,7 @@ impl Handler for InviteAgain {
 impl Handler for ChangeGrants {
     async fn handle(self, call: Call<'_>) -> Result<IdentityView, Failure> {
         let Self { name, change } = self;
-        let must_change = matches!(change, GrantChange::Remove { .. }) && !call.repeated;
-        let decide = |state: &State| {
-            let write = lifecycle::change_grants(lifecycle::named(state, &name)?, &change)?;
-            if write.is_none() && must_change {
-                return Err(Failure::precondition(format!(
-                    "`{name}` has no such grant: write it as `shoal user ls {name}` shows it"
-                )));
-            }
-            Ok((Vec::from_iter(write), ()))
-        };
+        let decide = |state: &State| Ok((grant_change(state, &name, &change, call.repeated)?, ()));
         call.context.propose_decided(call.state, decide).await?;
         written(call, &name)
     }
@@ -62,15 +55,7 @@ impl Handler for ChangeGrants {
 
 impl Handler for RemoveIdentity {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { name, only_token } = self;
-        match lifecycle::named(call.state, &name) {
-            Ok(found) if only_token && found.kind != IdentityKind::Token => Err(Failure::invalid(
-                format!("`{name}` is a user, not a token: remove it with `shoal user rm {name}`"),
-            )),
-            Ok(found) => call.context.propose(vec![lifecycle::removal(found.id)]).await,
-            Err(_) if call.repeated => Ok(()),
-            Err(failure) => Err(failure),
-        }
+        call.context.propose_chunks(identity_removal(call.state, self, call.repeated)?).await
     }
 }
 
@@ -88,7 +73,7 @@ impl Handler for RedeemInvitation {
 
 impl Handler for CreateBrowserLink {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let own = own_credential(call)?;
+        let own = own_credential(call.credential)?;
         let now = call.context.clock.now();
         let decide = |state: &State| Ok((credentials::create_link(state, own, self.0, now)?, ()));
         call.context.propose_decided(call.state, decide).await
@@ -107,41 +92,15 @@ impl Handler for RedeemBrowserLink {
 
 impl Handler for LogOut {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let own = own_credential(call)?;
-        let identity = lifecycle::named(call.state, call.access.name())?;
-        if identity.kind == IdentityKind::Token
-            && call.state.credential(own).is_some_and(|own| own.parent.is_none())
-        {
-            let name = &identity.name;
-            return Err(Failure::precondition(format!(
-                "token `{name}` may be in use elsewhere: an admin ends it with `shoal token rm {name}`"
-            )));
-        }
-        call.context.propose(vec![credentials::removal(own)]).await
+        let own = own_credential(call.credential)?;
+        call.context.propose(logout(call.state, call.access, own)?).await
     }
 }
 
 impl Handler for RemoveCredential {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { name, id } = self;
-        let identity = lifecycle::named(call.state, &name)?;
-        match call.state.credential(id) {
-            Some(found) if found.identity_id == identity.id => {
-                call.context.propose(vec![credentials::removal(id)]).await
-            }
-            None if call.repeated => Ok(()),
-            _ => Err(Failure::not_found("login", id)),
-        }
+        call.context.propose_chunks(login_removal(call.state, self, call.repeated)?).await
     }
-}
-
-fn own_credential(call: Call<'_>) -> Result<CredentialId, Failure> {
-    call.credential.ok_or_else(|| {
-        Failure::precondition(
-            "you are root on the daemon's socket, and have no login: make one with `shoal user \
-             invite` and `shoal user login`",
-        )
-    })
 }
 
 /// The identity as it is after the call's write.

@@ -5,18 +5,13 @@
 
 use super::handler::Call;
 use futures_util::future::{BoxFuture, try_join_all};
-use shoal_model::access::Role;
 use shoal_model::control::ControlRequest;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::stack::{Content, Item};
-use shoal_model::{RecordedStack, ServiceSpec};
 use shoal_rules::Failure;
-use shoal_rules::images::{Proof, proofs};
-use std::collections::BTreeSet;
+use shoal_rules::images::Proof;
+use shoal_rules::requests::images::due_proofs;
 use std::time::Duration;
 
-/// The most images of one request that registries are asked about.
-const PROOFS_MAX: usize = 64;
 /// A manager that has forwarded the request waits somewhat longer.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
@@ -26,7 +21,7 @@ pub(super) async fn admit(call: Call<'_>, request: &mut ControlRequest) -> Resul
     if call.access.is_admin() {
         return Ok(());
     }
-    confirm_all(call, new_specs(request)).await?;
+    confirm_all(call, request).await?;
     if let ControlRequest::UpdateService(update) = request
         && update.spec.registry_auth.is_none()
         && let Some(stored) = call.state.service(update.id)
@@ -36,41 +31,8 @@ pub(super) async fn admit(call: Call<'_>, request: &mut ControlRequest) -> Resul
     Ok(())
 }
 
-/// The specs that the request brings into the store. A rollback returns to those that were admitted before.
-fn new_specs(request: &ControlRequest) -> Vec<&ServiceSpec> {
-    fn of_items(items: &[Item]) -> Vec<&ServiceSpec> {
-        let specs = items.iter().filter_map(|item| match &item.content {
-            Content::Service(service) => Some(&service.spec),
-            _ => None,
-        });
-        specs.collect()
-    }
-    match request {
-        ControlRequest::CreateService(create) => vec![&*create.spec],
-        ControlRequest::UpdateService(update) if !update.rollback => vec![&*update.spec],
-        ControlRequest::StageStack(stage) => of_items(&stage.items),
-        ControlRequest::DeployStack(deploy) => of_items(&deploy.items),
-        _ => Vec::new(),
-    }
-}
-
-async fn confirm_all(call: Call<'_>, specs: Vec<&ServiceSpec>) -> Result<(), Failure> {
-    let mut due = BTreeSet::new();
-    for spec in specs {
-        // The gate refuses a spec whose label is not its stack's.
-        let asked = RecordedStack::asked_by(&spec.labels);
-        call.access.require(Role::Deployer, asked).map_err(RpcError::from)?;
-        let stack = asked.unwrap_or_default();
-        for (proof, has_credentials) in proofs(call.state, stack, spec) {
-            let auth = spec.registry_auth.as_ref().filter(|_| has_credentials);
-            due.insert((proof, stack, auth.map(|auth| auth.0.as_str())));
-        }
-        if due.len() > PROOFS_MAX {
-            return Err(Failure::invalid(format!(
-                "one request can name at most {PROOFS_MAX} new images of registries: deploy them in steps"
-            )));
-        }
-    }
+async fn confirm_all(call: Call<'_>, request: &ControlRequest) -> Result<(), Failure> {
+    let due = due_proofs(call.state, call.access, request)?;
     let mut asking: Vec<BoxFuture<'_, Result<(), Failure>>> = Vec::new();
     for (proof, stack, auth) in due {
         asking.push(Box::pin(confirm(call, proof, stack, auth)));

@@ -7,6 +7,7 @@ use shoal_model::control::request::{
 };
 use shoal_rules::Failure;
 use shoal_rules::login_providers::{login, settings};
+use shoal_rules::requests::login_provider::removable;
 use shoal_store::State;
 
 impl Handler for ListProviders {
@@ -38,19 +39,7 @@ impl Handler for AddProvider {
 
 impl Handler for RemoveProvider {
     async fn handle(self, call: Call<'_>) -> Result<Vec<String>, Failure> {
-        let Self { name, force } = self;
-        let id = match call.state.provider_by_name(&name) {
-            Some(found) => found.id,
-            None if call.repeated => return Ok(Vec::new()),
-            None => return Err(Failure::not_found("provider", &name)),
-        };
-        let users = settings::users(call.state, id).count();
-        if users > 0 && !force {
-            return Err(Failure::precondition(format!(
-                "provider `{name}` has users ({users}): add `--force` to remove them too and end \
-                 their logins, or change its secret with `shoal access provider add --replace`"
-            )));
-        }
+        let Some(id) = removable(call.state, self, call.repeated)? else { return Ok(Vec::new()) };
         call.context.propose_chunks(settings::removal(call.state, id)).await?;
         Ok(Vec::from_iter(settings::removal_warning(call.state, id, call.context.clock.now())))
     }

@@ -3,6 +3,9 @@
 //! The rest of the manager uses [`ControlApi`]. A request is executed by the leader; any other manager passes it on,
 //! once, and waits out a change of leaders for at most [`forward::LEADER_WAIT_MAX`]. A request's changes are computed
 //! from a consistent view, and the store rejects them if that view is outdated. Nothing is locked.
+//!
+//! Handlers look objects up, wait, ask other servers and propose. Whether the state allows a
+//! request is decided in [`shoal_rules::requests`]; `tests/tidy` checks that.
 
 mod alert;
 mod allowance;
@@ -37,14 +40,13 @@ mod secret;
 mod server;
 mod service;
 mod stack;
-pub(crate) mod stack_commit;
 mod steer;
 mod task;
 #[cfg(test)]
 mod tests;
-pub(crate) mod volume;
+mod volume;
 mod volume_adoption;
-pub(crate) mod volume_data;
+mod volume_data;
 mod volume_restore;
 mod watch;
 

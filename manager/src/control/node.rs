@@ -4,16 +4,15 @@ use super::forward::ControlApi;
 use super::handler::{Call, Handler};
 use crate::claims::Lane;
 use crate::context::Context;
-use crate::quorum;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{
-    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Timestamp,
+use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus};
+use shoal_rules::requests::node::{
+    check_removal, check_remover, orphan_tasks, revoke_tokens, update,
 };
-use shoal_rules::task::orphan;
-use shoal_rules::{Failure, validate};
+use shoal_rules::{Failure, quorum};
 use shoal_store::State;
 use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};
@@ -49,37 +48,19 @@ impl Handler for GetNode {
 
 impl Handler for UpdateNode {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, version, spec } = self;
         let Call { context, state, repeated, .. } = call;
+        let is_current =
+            |stored| context.store.same_spec(ObjectKey::Node(self.id), self.version, stored);
         let decide = |state: &State| {
-            let stored = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
-            if repeated && stored.spec == *spec {
-                return Ok((Vec::new(), ()));
-            }
-            if !context.store.same_spec(ObjectKey::Node(id), version, stored.meta.version) {
-                return Err(Failure::out_of_date("node", &stored.display_name()));
-            }
-            validate::node(&spec)?;
-            let demoted = stored.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker;
-            let loss = |members: &[Member]| quorum::loss(members, id, |id| state.node_name(id));
-            if demoted && let Some(reason) = loss(&context.consensus.members()) {
-                let name = stored.display_name();
-                return Err(Failure::precondition(format!("can't demote node `{name}`: {reason}")));
-            }
-            if demoted && wanted_managers(state) == 1 {
-                return Err(Failure::precondition(format!(
-                    "can't demote node `{}`: no other node has the manager role; promote one first",
-                    stored.display_name()
-                )));
-            }
-            let mut node = Node::clone(stored);
-            node.spec.clone_from(&spec);
-            let noted = note_role(context, state, stored, spec.role);
             Ok((
-                noted
-                    .into_iter()
-                    .chain([StoreAction::Update(Object::Node(Box::new(node)))])
-                    .collect(),
+                update(
+                    state,
+                    &self,
+                    repeated,
+                    &is_current,
+                    &context.consensus.members(),
+                    &*context.ids,
+                )?,
                 (),
             ))
         };
@@ -91,14 +72,7 @@ impl Handler for RemoveNode {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id, force } = self;
         let Call { context, state, caller, repeated, .. } = call;
-        // The caller's manager stops at the end of its demotion, and could never pass the answer on.
-        let own = state.node(id).filter(|node| node.id == caller);
-        if let Some(own) = own.filter(|node| node.spec.role == NodeRole::Worker) {
-            let name = own.display_name();
-            return Err(Failure::precondition(format!(
-                "node `{name}` is demoted, and can't remove itself: run `shoal node rm {name}` on a manager"
-            )));
-        }
+        check_remover(state, id, caller)?;
         let end = Instant::now() + REMOVAL_WAIT_MAX;
         let state = context.after_demotion(id).await?;
         let Some(node) = state.node(id) else {
@@ -107,20 +81,7 @@ impl Handler for RemoveNode {
             }
             return Err(Failure::not_found("node", id));
         };
-        let name = node.display_name();
-        if node.spec.role == NodeRole::Manager {
-            return Err(Failure::precondition(format!(
-                "node `{name}` is a cluster manager and is a member of the raft cluster: demote it first \
-                 (`shoal node demote {name}`)"
-            )));
-        }
-        let up = matches!(node.status.state, NodeState::Ready | NodeState::Unknown);
-        if up && !force {
-            return Err(Failure::precondition(format!(
-                "node `{name}` is {}, not down: have it leave first, or remove it with `--force`",
-                node.status.state.as_str()
-            )));
-        }
+        let up = check_removal(node, force)?;
         if up {
             context.empty(id, end).await?;
         }
@@ -132,37 +93,10 @@ impl Handler for RemoveNode {
         let surplus = actions.len().saturating_sub(ACTIONS_PER_COMMAND_MAX - 2);
         let last = actions.split_off(surplus);
         context.propose_chunks(actions).await?;
-        let tokens = revoke_tokens(context, &context.store.view(), id);
+        let tokens = revoke_tokens(&*context.ids, &context.store.view(), id);
         context.propose(last.into_iter().chain(tokens).chain([removal]).collect()).await?;
         Ok(())
     }
-}
-
-/// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
-fn note_role(context: &Context, state: &State, node: &Node, role: NodeRole) -> Option<StoreAction> {
-    let stored = state.cluster().filter(|_| node.spec.role != role)?;
-    let mut cluster = Cluster::clone(stored);
-    match role {
-        NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
-        NodeRole::Worker => {
-            cluster.note_demotion(node.id, node.display_name());
-            // The node could read the managers' join token, so the token is replaced. For a member of Raft, the role
-            // manager does this once the node has left Raft.
-            if node.manager.is_none() {
-                cluster.manager_secret.secret = context.ids.secret();
-            }
-        }
-    }
-    (cluster != **stored).then(|| StoreAction::Update(Object::Cluster(Box::new(cluster))))
-}
-
-/// A former manager knows the join tokens, and could come back with them as a new node.
-fn revoke_tokens(context: &Context, state: &State, removed: NodeId) -> Option<StoreAction> {
-    let mut cluster = Cluster::clone(state.cluster()?);
-    cluster.former_managers.iter().find(|former| former.node_id == removed)?;
-    cluster.worker_secret.secret = context.ids.secret();
-    cluster.manager_secret.secret = context.ids.secret();
-    Some(StoreAction::Update(Object::Cluster(Box::new(cluster))))
 }
 
 impl ControlApi {
@@ -268,17 +202,6 @@ impl Context {
         });
         self.propose_chunks(actions).await
     }
-}
-
-/// Nodes that the user wants to be managers.
-fn wanted_managers(state: &State) -> usize {
-    state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count()
-}
-
-/// Gives up every task of a node whose fate will not be known: it is replaced, and its resources are freed.
-fn orphan_tasks(state: &State, node_id: NodeId, now: Timestamp, reason: &str) -> Vec<StoreAction> {
-    let live = state.tasks_by_node(node_id).filter(|task| !task.status.state.is_terminal());
-    live.flat_map(|task| orphan(task, now, reason)).collect()
 }
 
 pub(super) fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {

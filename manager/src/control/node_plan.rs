@@ -2,7 +2,6 @@
 
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
-use super::volume_data::replacement;
 use crate::loops::forecast::Forecast;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
@@ -14,6 +13,8 @@ use shoal_model::{
 };
 use shoal_rules::Failure;
 use shoal_rules::guards::nodes::held_volumes;
+use shoal_rules::requests::node::node_to_lose;
+use shoal_rules::requests::volume_data::replacement;
 use shoal_rules::volumes::changes::backup_as_of;
 use shoal_rules::volumes::failover;
 use shoal_store::{State, holds_node};
@@ -45,13 +46,7 @@ impl Handler for PlanDrain {
 impl Handler for PlanNodeLoss {
     async fn handle(self, call: Call<'_>) -> Result<NodeLoss, Failure> {
         let Self(id) = self;
-        let node = call.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
-        if node.is_down() {
-            let name = node.display_name();
-            return Err(Failure::precondition(format!(
-                "node `{name}` is down already: `shoal status` shows what that has cost"
-            )));
-        }
+        let node = node_to_lose(call.state, id)?;
         let status = NodeStatus { state: NodeState::Down, ..node.status.clone() };
         let members = call.context.consensus.members();
         let voters = || members.iter().filter(|member| member.voter);

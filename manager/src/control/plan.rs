@@ -1,7 +1,6 @@
 //! `--plan`: makes changes on a copy of the store, by the code that makes them in earnest, and reports the outcome.
 
 use super::handler::{Call, Handler};
-use super::steer;
 use crate::loops::forecast::Forecast;
 use shoal_model::command::{Object, Rejection, StoreAction};
 use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
@@ -10,6 +9,7 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::service::UpdateState;
 use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
 use shoal_rules::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
+use shoal_rules::requests::{self, steer};
 use shoal_rules::task::is_lost;
 use shoal_rules::validate::REPLICAS_MAX;
 use shoal_rules::volumes::review;
@@ -185,7 +185,7 @@ fn make_changes(
         make(&|state| {
             let stored = service::live_service(state, id)?;
             match request.roll_back_to {
-                Some(number) => steer::roll_back_to(stored, number, Call { state, ..call }),
+                Some(number) => steer::roll_back_to(state, stored, number, call.repeated, now),
                 None => service::update(state, stored, service::previous_spec(stored)?, true, now),
             }
         })?;
@@ -201,7 +201,7 @@ fn make_changes(
                 let data = Some(new.data.clone());
                 let version = stored.meta.version;
                 let update = UpdateSecret { id: new.id, version, spec, data, new_revision: true };
-                super::secret::update(&update, Call { state, ..call })
+                requests::secret::update(state, &update, call.repeated, now)
             }
         })?;
     }

@@ -2,18 +2,15 @@
 
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
-use crate::loops::rebalancer::{is_updating, recent_failure};
+use crate::loops::rebalancer::recent_failure;
 use crate::loops::scheduler::{cluster_of, request_of};
-use shoal_model::command::StoreAction;
 use shoal_model::control::ServicePlan;
 use shoal_model::control::request::{PlanRebalance, RebalanceServices};
-use shoal_model::placement::Rebalance;
-use shoal_model::{Service, ServiceId, Timestamp};
+use shoal_model::{Service, Timestamp};
 use shoal_rules::Failure;
-use shoal_rules::service::{live_service, written};
+use shoal_rules::requests::rebalance::{chosen, requests};
 use shoal_scheduler::{TaskRequest, unmet};
 use shoal_store::State;
-use std::collections::BTreeSet;
 
 /// Each write carries a whole service with its history, and an entry is bounded.
 const SERVICES_PER_ENTRY_MAX: usize = 8;
@@ -40,36 +37,6 @@ impl Handler for PlanRebalance {
         })
         .await
     }
-}
-
-/// The named services, or without any, all that can be levelled.
-fn chosen(state: &State, named: &[ServiceId]) -> Result<Vec<ServiceId>, Failure> {
-    let obstacle = |service: &Service| {
-        let updating = is_updating(service).then_some("its update has not finished");
-        service.spec.why_immovable().or(updating)
-    };
-    if named.is_empty() {
-        let able = state.services().filter(|it| !it.pending_delete && obstacle(it).is_none());
-        return Ok(able.map(|service| service.id).collect());
-    }
-    let checked = BTreeSet::from_iter(named).into_iter().map(|&id| {
-        let service = live_service(state, id)?;
-        let Some(why) = obstacle(service) else { return Ok(id) };
-        let name = &service.spec.name;
-        Err(Failure::precondition(format!("the tasks of service `{name}` are not moved: {why}")))
-    });
-    checked.collect()
-}
-
-/// A service that is being levelled already keeps its request, so that a repeated one changes nothing.
-fn requests(state: &State, ids: &[ServiceId], now: Timestamp) -> Vec<StoreAction> {
-    let services = ids.iter().filter_map(|id| live_service(state, *id).ok());
-    let requested = services.filter(|it| it.rebalance.requested_at.is_none()).map(|service| {
-        let current = service.rebalance.current;
-        let rebalance = Rebalance { requested_at: Some(now), current, ..Rebalance::default() };
-        written(Service { rebalance, ..Service::clone(service) })
-    });
-    requested.collect()
 }
 
 /// The lines of `svc explain` about the service's affinities and moves.

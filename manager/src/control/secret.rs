@@ -7,7 +7,8 @@ use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::secret::{Revision, SecretKind};
 use shoal_rules::Failure;
-use shoal_rules::secret::{check_unused, creation, replacement};
+use shoal_rules::requests::secret::update;
+use shoal_rules::secret::{check_unused, creation};
 use shoal_store::State;
 
 impl Handler for ListSecrets {
@@ -40,7 +41,9 @@ impl Handler for CreateSecret {
 
 impl Handler for UpdateSecret {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let decide = |state: &State| Ok((update(&self, Call { state, ..call })?, ()));
+        let decide = |state: &State| {
+            Ok((update(state, &self, call.repeated, call.context.clock.now())?, ()))
+        };
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -55,26 +58,4 @@ impl Handler for RemoveSecret {
         let key = ObjectKey::Secret(id);
         call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
     }
-}
-
-pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
-    let UpdateSecret { id, version, spec, data, new_revision } = request;
-    let kind = spec.kind.as_str();
-    let stored = call.state.secret(*id).ok_or_else(|| Failure::not_found(kind, id))?;
-    let data = data.as_ref().filter(|data| **data != stored.newest.data);
-    let same_nature = (&spec.name, spec.templated) == (&stored.spec.name, stored.spec.templated);
-    if !same_nature || (data.is_some() && !new_revision) {
-        return Err(Failure::invalid(format!(
-            "{kind} `{}`: only updates to Labels are allowed; `shoal {kind} update` gives it new data",
-            stored.spec.name
-        )));
-    }
-    let is_current = stored.meta.version == *version;
-    if data.is_none() && **spec == stored.spec && (is_current || call.repeated) {
-        return Ok(Vec::new());
-    }
-    if !is_current {
-        return Err(Failure::out_of_date(kind, &spec.name));
-    }
-    replacement(call.state, stored, spec, data, &|_| false, call.context.clock.now())
 }

@@ -7,15 +7,12 @@ use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, ReviewService, UpdateService,
 };
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
+use shoal_rules::Failure;
 use shoal_rules::crashes::Crashes;
-use shoal_rules::service::{
-    creation, live_service, pinned, previous_spec, removal, try_out, update,
-};
+use shoal_rules::requests::service::{change, warnings};
+use shoal_rules::service::{creation, live_service, removal};
 use shoal_rules::task::serves;
-use shoal_rules::volumes::review;
-use shoal_rules::{Failure, detours, guards, labels, validate};
 use shoal_store::State;
-use std::collections::BTreeSet;
 
 impl Handler for ListServices {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServiceView>, Failure> {
@@ -60,43 +57,12 @@ impl Handler for CreateService {
 impl Handler for UpdateService {
     /// Changes the spec. A repeated request does not apply the change twice.
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, version, spec, rollback, canary } = self;
         let Call { context, state, repeated, .. } = call;
+        let is_current =
+            |stored| context.store.same_spec(ObjectKey::Service(self.id), self.version, stored);
         context
             .propose_decided(state, |state| {
-                let stored = live_service(state, id)?;
-                let is_current =
-                    context.store.same_spec(ObjectKey::Service(id), version, stored.meta.version);
-                let wanted = pinned(state, &spec, Some(&stored.spec));
-                let has_effect = match rollback {
-                    false => {
-                        wanted == stored.spec
-                            && canary.is_none_or(|_| {
-                                canary == stored.canary().map(|canary| canary.percent)
-                            })
-                    }
-                    true => {
-                        !is_current
-                            && stored
-                                .previous_spec
-                                .as_deref()
-                                .is_some_and(|old| pinned(state, &spec, Some(old)) == *old)
-                    }
-                };
-                if repeated && has_effect {
-                    return Ok((Vec::new(), ()));
-                }
-                if !is_current {
-                    return Err(Failure::out_of_date("service", &stored.spec.name));
-                }
-                let now = context.clock.now();
-                let actions = match (rollback, canary) {
-                    (false, None) => update(state, stored, wanted, false, now),
-                    (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
-                    (true, None) => update(state, stored, previous_spec(stored)?, true, now),
-                    (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
-                };
-                Ok((actions?, ()))
+                Ok((change(state, &self, repeated, &is_current, context.clock.now())?, ()))
             })
             .await
     }
@@ -104,21 +70,7 @@ impl Handler for UpdateService {
 
 impl Handler for ReviewService {
     async fn handle(self, call: Call<'_>) -> Result<Vec<String>, Failure> {
-        // The request that follows reports what is wrong with the spec.
-        if validate::service(&self.spec, 0).is_err() {
-            return Ok(Vec::new());
-        }
-        let before = call.state.service_by_name(&self.spec.name).map(|service| &service.spec);
-        let spec = pinned(call.state, &self.spec, before);
-        let mut warnings = Vec::new();
-        if !self.rollback {
-            warnings.extend(guards::services::warnings(call.state, &self.spec, &BTreeSet::new()));
-        }
-        warnings.extend(review::warnings(call.state, &spec, self.rollback));
-        warnings.extend(detours::warnings(call.state, &spec));
-        warnings.extend(shoal_rules::rollback::withheld_data_warnings(call.state, &spec));
-        warnings.extend(labels::review(call.state, &spec));
-        Ok(warnings)
+        Ok(warnings(call.state, &self))
     }
 }
 

@@ -2,9 +2,7 @@
 
 use super::handler::{Call, Handler};
 use super::plan;
-use super::stack_commit::{build_log, next_stack, trial};
 use crate::context::Context;
-use crate::loops::deployer::EXPIRY;
 use crate::loops::forecast::Forecast;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
@@ -16,24 +14,20 @@ use shoal_model::control::{
 };
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
-use shoal_model::rpc::ErrorCode;
-use shoal_model::stack::{
-    self, CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
-};
-use shoal_model::{DeploymentId, Meta, Service};
+use shoal_model::stack::{self, Item, Stack};
+use shoal_model::{DeploymentId, Service};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
-use shoal_rules::deployment::{canary, restoration, reversal};
+use shoal_rules::deployment::{canary, restoration};
 use shoal_rules::judge::canary_health;
+use shoal_rules::requests::stack::{
+    abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
+    promotion, removal, seal, staging,
+};
+use shoal_rules::requests::stack_commit::{build_log, next_stack, trial};
 use shoal_rules::{Effect, Failure, access, preview, progress, service};
 use shoal_store::State;
 use std::sync::Arc;
-
-/// Bounds on the parts of all stacks together that are not committed.
-const STAGED_BYTES_MAX: u64 = 2 * STACK_BYTES_MAX;
-const STAGED_PARTS_MAX: usize = 50_000;
-
-const NAME_BYTES_MAX: usize = 63;
 
 impl Handler for GetProgress {
     async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
@@ -121,26 +115,8 @@ impl Handler for GetStackVersion {
 
 impl Handler for StageStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { name, id, first, items } = self;
-        check_name(&name)?;
-        let decide = |state: &State| {
-            if state.stack_part(id, first).is_some() {
-                return Ok((Vec::new(), ()));
-            }
-            let staged = state.stack_parts().filter(|part| state.version_of(part).is_none());
-            let sizes: Vec<_> =
-                staged.map(|it| it.bytes).chain(items.iter().map(Item::bytes)).collect();
-            if sizes.len() > STAGED_PARTS_MAX || sizes.iter().sum::<u64>() > STAGED_BYTES_MAX {
-                let text = format!(
-                    "too many large stacks are being sent: try again; abandoned ones expire after {} minutes",
-                    EXPIRY.as_secs() / 60
-                );
-                return Err(Failure::new(ErrorCode::ResourceExhausted, text));
-            }
-            let mut actions = creations(&name, id, first, &items);
-            actions.extend(seal(call.context, state, id, first)?);
-            Ok((actions, ()))
-        };
+        check_name(&self.name)?;
+        let decide = |state: &State| Ok((staging(state, &self, call.context.gate.is_some())?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -208,19 +184,7 @@ impl Handler for RollBackStack {
 impl Handler for PromoteStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(name) = &self;
-        let decide = |state: &State| {
-            let mut stack = find(state, name)?.clone();
-            if stack.undecided_canary().is_some() {
-                stack.deployment.canary_stage = CanaryStage::Promoting;
-                return Ok((vec![StoreAction::Update(Object::Stack(Box::new(stack)))], ()));
-            }
-            if call.repeated && stack.deployment.reversal.is_none() {
-                return Ok((Vec::new(), ()));
-            }
-            Err(Failure::precondition(format!(
-                "stack `{name}` has no canary: `shoal stack history {name}` shows how its last deployment has ended"
-            )))
-        };
+        let decide = |state: &State| Ok((promotion(state, name, call.repeated)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -228,35 +192,14 @@ impl Handler for PromoteStack {
 impl Handler for AbortStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(name) = &self;
-        let decide = |state: &State| {
-            let mut stack = find(state, name)?.clone();
-            if stack.deployment.reversal.is_some() {
-                return Ok((Vec::new(), ()));
-            }
-            if !stack.current.state.is_running() {
-                return Err(Failure::precondition(format!(
-                    "the deployment of stack `{name}` has ended: `shoal stack rollback {name}` returns to an earlier version"
-                )));
-            }
-            reversal::begin(&mut stack, None, call.context.clock.now());
-            Ok((vec![StoreAction::Update(Object::Stack(Box::new(stack)))], ()))
-        };
+        let decide = |state: &State| Ok((abort(state, name, call.context.clock.now())?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
 
 impl Handler for RemoveStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let decide = |state: &State| {
-            let stack = state.stack_by_name(&self.0);
-            if let Some(preview) = stack.filter(|stack| stack.expiry.is_some()) {
-                return Ok((Vec::from_iter(preview::begin_removal(preview, false)), Vec::new()));
-            }
-            let removal =
-                stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });
-            let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
-            Ok((Vec::from_iter(removal), Vec::from_iter(ids)))
-        };
+        let decide = |state: &State| Ok(removal(state, &self.0));
         let ids = call.context.propose_decided(call.state, decide).await?;
         discard(call.context, &ids).await;
         Ok(())
@@ -297,7 +240,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         let write =
             if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
         let mut actions = creations(&request.name, request.id, request.staged, &request.items);
-        actions.extend(seal(call.context, state, request.id, request.staged)?);
+        actions.extend(seal(call.context.gate.is_some(), state, request.id, request.staged)?);
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
@@ -317,35 +260,12 @@ fn admitted<'a>(
     Ok(steps)
 }
 
-/// The write that keeps a deployer from exchanging staged parts between the check of a version and its commit. Each of
-/// its entries that follows `staged` parts also writes the first of them, so of two such entries the later one is stale.
-fn seal(
-    context: &Context,
-    state: &State,
-    id: DeploymentId,
-    staged: u32,
-) -> Result<Option<StoreAction>, Failure> {
-    if context.gate.is_none() || staged == 0 {
-        return Ok(None);
-    }
-    let first = state.stack_part(id, 0).ok_or_else(expired)?;
-    Ok(Some(StoreAction::Update(Object::StackPart(Box::new(StackPart::clone(first))))))
-}
-
-fn expired() -> Failure {
-    Failure::precondition("pieces of the stack have expired: deploy again")
-}
-
 fn steps<'a>(
     context: &'a Context,
     state: &'a State,
     request: &'a DeployStack,
 ) -> Result<Steps<'a>, Failure> {
-    let mut items: Vec<_> = state.parts_of(request.id).map(|part| &part.item).collect();
-    if u32::try_from(items.len()) != Ok(request.staged) {
-        return Err(expired());
-    }
-    items.extend(&request.items);
+    let items = all_items(state, request)?;
     let is_rollback = request.restores.is_some();
     let is_confined = context.gate.is_some();
     let now = context.clock.now();
@@ -359,25 +279,6 @@ fn steps<'a>(
         now,
         ids: &*context.ids,
     })
-}
-
-/// The answer to a repeated request whose first attempt has taken effect.
-fn committed(state: &State, name: &str, id: DeploymentId) -> Option<Deployed> {
-    let version =
-        state.stack_by_name(name)?.versions().find(|version| version.deployment_id == id)?;
-    Some(Deployed { number: version.number, restores: version.restores, ..Deployed::default() })
-}
-
-fn creations(name: &str, id: DeploymentId, first: u32, items: &[Item]) -> Vec<StoreAction> {
-    let parts = (first..=u32::MAX).zip(items).map(|(index, item)| StackPart {
-        deployment_id: id,
-        index,
-        meta: Meta::default(),
-        stack: name.to_owned(),
-        bytes: item.bytes(),
-        item: item.clone(),
-    });
-    parts.map(|part| StoreAction::Create(Object::StackPart(Box::new(part)))).collect()
 }
 
 /// Deletes the parts of these deployments that no stack names. If that fails, they expire.
@@ -394,49 +295,4 @@ async fn discard(context: &Context, ids: &[DeploymentId]) {
 
 fn items_of(state: &State, id: DeploymentId) -> Vec<Item> {
     state.parts_of(id).map(|part| part.item.clone()).collect()
-}
-
-fn find<'a>(state: &'a State, name: &str) -> Result<&'a Stack, Failure> {
-    state.stack_by_name(name).ok_or_else(|| access::no_versions(name))
-}
-
-fn numbered(stack: &Stack, number: u64) -> Result<&StackVersion, Failure> {
-    stack.versions().find(|version| version.number == number).ok_or_else(|| {
-        let name = &stack.name;
-        let text = format!(
-            "stack `{name}` has no version {number}: `shoal stack history {name}` lists those it keeps"
-        );
-        Failure::new(ErrorCode::NotFound, text)
-    })
-}
-
-/// The earlier versions, without the record of an earlier deployment of the current one.
-fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> {
-    stack.earlier.iter().filter(move |version| version.number != stack.current.number)
-}
-
-/// The newest earlier version that completed, or else the newest that has not failed.
-fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
-    let completed = earlier(stack).rfind(|version| version.state == DeploymentState::Completed);
-    let unfailed = || earlier(stack).rfind(|version| version.state != DeploymentState::Failed);
-    completed.or_else(unfailed).ok_or_else(|| {
-        let name = &stack.name;
-        Failure::precondition(match earlier(stack).next() {
-            None => format!("stack `{name}` has no earlier version"),
-            Some(_) => {
-                format!("all earlier versions of stack `{name}` have failed: name one with `--to`")
-            }
-        })
-    })
-}
-
-fn check_name(name: &str) -> Result<(), Failure> {
-    let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'));
-    if is_valid && name.len() <= NAME_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Failure::invalid(format!(
-        "invalid stack name: use at most {NAME_BYTES_MAX} letters, digits, `-` and `_`"
-    )))
 }

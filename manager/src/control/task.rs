@@ -5,6 +5,7 @@ use shoal_model::Task;
 use shoal_model::control::request::{
     CreateOneOff, GetTask, ListRepairedTasks, ListTasks, MayEnter, RemoveOneOff,
 };
+use shoal_rules::requests::task::one_off_removal;
 use shoal_rules::{Failure, one_off};
 use shoal_store::State;
 use std::sync::Arc;
@@ -65,11 +66,7 @@ impl Handler for CreateOneOff {
 impl Handler for RemoveOneOff {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(id) = self;
-        let decide =
-            |state: &State| match state.task(id).filter(|task| call.access.sees(task.stack())) {
-                Some(task) if task.one_off.is_none() => Err(Failure::not_found("one-off task", id)),
-                task => Ok((Vec::from_iter(task.and_then(|task| one_off::end(task))), ())),
-            };
+        let decide = |state: &State| Ok((one_off_removal(state, id, call.access)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }

@@ -1,22 +1,16 @@
 //! Volumes of the cluster: list, removal, policies and backups.
 
 use super::handler::{Call, Handler};
-use shoal_model::command::{ObjectKey, StoreAction};
+use shoal_model::Volume;
 use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
 };
-use shoal_model::error::ReportedError;
 use shoal_model::volume::credentials::Credentials;
-use shoal_model::volume::{Layout, Step};
-use shoal_model::{Timestamp, Volume, VolumeId};
-use shoal_rules::volumes::changes::{
-    backed_up_with, backup_obstacle, fail_backup, keep_snapshots, operation_name, set_policy,
-    update, want_backup,
+use shoal_rules::Failure;
+use shoal_rules::requests::volume::{
+    backup, backup_credentials, policy_change, removal, repository_check, volume_to_change,
 };
 use shoal_rules::volumes::failover::with_verdict;
-use shoal_rules::volumes::placement::check_layout;
-use shoal_rules::volumes::writers;
-use shoal_rules::{Failure, preview, validate};
 use shoal_store::State;
 
 impl Handler for ListVolumes {
@@ -40,35 +34,6 @@ impl Handler for RemoveVolume {
     }
 }
 
-fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
-    let name = &volume.name;
-    if let Some(task) = state.volume_user(volume) {
-        return Err(Failure::precondition(format!(
-            "volume `{name}` is used by task `{}` of service `{}`: scale the service down or remove it first",
-            task.name(),
-            task.service_name
-        )));
-    }
-    if volume
-        .status
-        .operation
-        .as_ref()
-        .is_some_and(|operation| state.node(operation.target).is_some())
-    {
-        refuse_operation(volume)?;
-    }
-    if let Some(node) = state.unsettled_node(volume).map(|id| state.node_name(id)) {
-        return Err(Failure::precondition(format!(
-            "node `{node}` still has old data of volume `{name}` under that name, which a new volume would mount: \
-             bring the node back, or run `shoal node rm {node}`"
-        )));
-    }
-    Ok(StoreAction::Remove {
-        key: ObjectKey::Volume(volume.id),
-        version: Some(volume.meta.version),
-    })
-}
-
 impl Handler for UpdateVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
@@ -80,77 +45,6 @@ impl Handler for UpdateVolume {
     }
 }
 
-/// `is_missing`: the holder says that it does not have the data.
-pub(crate) fn policy_change(
-    state: &State,
-    request: &UpdateVolume,
-    is_missing: bool,
-    is_by_deployer: bool,
-    now: Timestamp,
-) -> Result<Vec<StoreAction>, Failure> {
-    let stored = volume_to_change(state, request)?;
-    let policy = &*request.policy;
-    if stored.policy == *policy {
-        return Ok(Vec::new());
-    }
-    if stored.policy != *request.before {
-        return Err(Failure::out_of_date("volume", &stored.name));
-    }
-    validate::volume_policy("Policy", policy)?;
-    if !policy.off.is_empty() {
-        return Err(Failure::invalid(
-            "`Policy.Off`: it is for the specs of services: leave the setting out",
-        ));
-    }
-    if policy.one_writer && !stored.policy.one_writer {
-        writers::check_volume(state, stored).map_err(Failure::precondition)?;
-    }
-    if policy.backup != stored.policy.backup {
-        preview::check_policy(state, stored, policy)?;
-        validate::repository("Policy", state, policy)?;
-    }
-    let is_held =
-        state.ready_node(stored.node_id).is_some() && !is_missing && !stored.status.awaits_data;
-    if policy.copies.is_none() && !is_held && stored.whole_copies().next().is_some() {
-        let name = &stored.name;
-        return Err(Failure::precondition(format!(
-            "the copies of volume `{name}` may be all that is left of it: run `shoal volume failover {name}` first"
-        )));
-    }
-    let mut volume = stored.clone();
-    let mut policy = policy.clone();
-    keep_snapshots(state, stored, &mut policy);
-    set_policy(&mut volume, policy, is_by_deployer, now);
-    // The target of an operation has staged the data in the layout and the size of the old policy.
-    let shape = |volume: &Volume| {
-        (volume.policy.copies.is_some(), volume.wanted_layout(), volume.policy.image_size_bytes())
-    };
-    if shape(stored) != shape(&volume) {
-        refuse_operation(stored)?;
-        if let Some(holder) =
-            state.node(volume.node_id).filter(|_| volume.status.layout == Layout::Directory)
-        {
-            let refusal = |why| {
-                let wanted = if volume.policy.copies.is_some() { "copies" } else { "snapshots" };
-                Failure::precondition(format!(
-                    "volume `{}` can't have {wanted}: {why}",
-                    stored.name
-                ))
-            };
-            check_layout(&volume, holder).map_err(refusal)?;
-        }
-    }
-    Ok(vec![update(volume)])
-}
-
-/// A volume on any storage can have one writer.
-fn volume_to_change<'a>(state: &'a State, request: &UpdateVolume) -> Result<&'a Volume, Failure> {
-    match state.volume(request.id) {
-        Some(volume) if !request.policy.needs_local_data() => Ok(volume),
-        Some(_) | None => local_volume(state, request.id),
-    }
-}
-
 impl Handler for BackUpVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| Ok((backup(state, &self, call.context.clock.now())?, ()));
@@ -158,112 +52,15 @@ impl Handler for BackUpVolume {
     }
 }
 
-/// Asks for the backup of the volume's whole group. A backup that is running gives way: it may be stuck, and it would
-/// lack what was written since its start.
-pub(crate) fn backup(
-    state: &State,
-    request: &BackUpVolume,
-    now: Timestamp,
-) -> Result<Vec<StoreAction>, Failure> {
-    let volume = local_volume(state, request.volume_id)?;
-    let backups = &volume.status.backups;
-    let ended = [
-        backups.last_success.as_ref().map(|last_success| last_success.id),
-        backups.last_failure.as_ref().map(|failure| failure.id),
-    ];
-    if backups.wanted == Some(request.id) || ended.contains(&Some(request.id)) {
-        return Ok(Vec::new());
-    }
-    refuse_operation(volume)?;
-    if let Some(why) = backup_obstacle(state, volume) {
-        return Err(Failure::precondition(format!(
-            "can't back up volume `{}`: {why}",
-            volume.name
-        )));
-    }
-    let members = backed_up_with(state, volume).into_iter().chain([volume]);
-    let wanted = members.cloned().map(|mut member| {
-        want_backup(&mut member.status.backups, request.id, now);
-        member.status.backups.handled_until = now;
-        update(member)
-    });
-    Ok(wanted.collect())
-}
-
-/// The actions that give up the volume's check, and its backup together with those that were begun with it.
-pub(crate) fn backup_cancellation(
-    state: &State,
-    volume: &Volume,
-    now: Timestamp,
-) -> Vec<StoreAction> {
-    const REASON: &str = "it was cancelled";
-    let wanted = volume.status.backups.wanted;
-    let others = volume.status.together.iter().filter_map(|id| state.volume(*id));
-    let along = others.map(|other| &**other).filter(|other| other.status.backups.wanted == wanted);
-    let cancel = |stored: &Volume| {
-        let mut member = stored.clone();
-        let backups = &mut member.status.backups;
-        if wanted.is_some() && backups.fault().is_none() {
-            backups.cancelled = wanted;
-        }
-        fail_backup(backups, REASON.to_owned(), now);
-        if let Some(id) = backups.checks.wanted.filter(|_| stored.id == volume.id) {
-            backups.checks.end(id, Err(ReportedError::new(REASON)), now);
-        }
-        (member != *stored).then(|| update(member))
-    };
-    along.chain([volume]).filter_map(cancel).collect()
-}
-
 impl Handler for CheckRepository {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let decide = |state: &State| {
-            let mut volume = local_volume(state, self.volume_id)?.clone();
-            if volume.status.backups.checks.knows(self.id) {
-                return Ok((Vec::new(), ()));
-            }
-            if let Some(why) = backup_obstacle(state, &volume) {
-                return Err(Failure::precondition(format!(
-                    "can't check the repository of volume `{}`: {why}",
-                    volume.name
-                )));
-            }
-            volume.status.backups.checks.wanted = Some(self.id);
-            Ok((vec![update(volume)], ()))
-        };
+        let decide = |state: &State| Ok((repository_check(state, &self)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
 
 impl Handler for GetBackupCredentials {
     async fn handle(self, call: Call<'_>) -> Result<Credentials, Failure> {
-        call.state.volume_credentials(&self.0).map_err(Failure::invalid)
+        backup_credentials(call.state, &self)
     }
-}
-
-/// The volume, if its data is Shoal's to copy and to replace.
-pub(super) fn local_volume(state: &State, id: VolumeId) -> Result<&Volume, Failure> {
-    let volume = state.volume(id).ok_or_else(|| Failure::not_found("volume", id))?;
-    if volume.has_local_data() {
-        return Ok(volume);
-    }
-    Err(Failure::precondition(format!(
-        "volume `{}` is on shared storage, a device or a plugin, and not in a node's data root: use the tools of \
-         that storage",
-        volume.name
-    )))
-}
-
-pub(super) fn refuse_operation(volume: &Volume) -> Result<(), Failure> {
-    let Some(operation) = &volume.status.operation else { return Ok(()) };
-    let kind = operation_name(volume, operation);
-    let name = &volume.name;
-    let or = if operation.step < Step::Activating {
-        format!(", or run `shoal volume cancel {name}`")
-    } else {
-        String::new()
-    };
-    Err(Failure::precondition(format!(
-        "the {kind} of volume `{name}` is under way: wait for its end{or}"
-    )))
 }

@@ -1,52 +1,12 @@
-//! The operator's decisions where the disks know more than the records: which data is the volume, and which node is off.
+//! The requests that adopt data as a volume, and declare a node to be off.
 
 use super::handler::{Call, Handler};
-use super::volume::local_volume;
-use super::volume_data::{
-    ReplaceError, await_node_silence, await_silence, begin, check_holder, check_stamps, has_begun,
-};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::control::request::{AdoptVolume, DeclareNodeOff, ReplaceVolumeData};
-use shoal_model::volume::found::LocalData;
-use shoal_model::volume::{Operation, Source};
-use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
-use shoal_rules::volumes::changes::operation;
-use shoal_rules::volumes::placement::{UnfitNode, check_storage, mates};
-use shoal_rules::volumes::{group, stamps};
-use shoal_rules::{Failure, IdSource, validate};
+use super::volume_data::{await_node_silence, await_silence};
+use shoal_model::control::request::{AdoptVolume, DeclareNodeOff};
+use shoal_rules::Failure;
+use shoal_rules::requests::volume_adoption::{adoption, declaration};
+use shoal_rules::requests::volume_data::has_begun;
 use shoal_store::State;
-use std::collections::BTreeSet;
-
-/// The longest path that Linux takes.
-const PATH_BYTES_MAX: usize = 4_096;
-
-/// Why data can't be adopted as a volume.
-#[derive(Debug, thiserror::Error)]
-enum AdoptionError {
-    #[error(
-        "say with `--node` which node has the data; `shoal volume ls --cluster` lists what is set aside"
-    )]
-    WhichNode,
-    #[error("node `{node}` does not answer; `--node` names another that has the data")]
-    Silent { node: String },
-    #[error("`{name}` on node `{node}` is another volume of the cluster")]
-    OtherVolume { name: String, node: String },
-    #[error("node `{node}` has another volume of that name")]
-    NameTaken { node: String },
-    #[error(
-        "a task writes it together with volume `{name}`, of which node `{place}` has no data of the same \
-         instant, so a database on them may be corrupt afterwards; `--force` goes on all the same"
-    )]
-    GroupIncomplete { name: String, place: String },
-    #[error(
-        "a task mounts it together with volume `{name}`, which is not on node `{place}`; `--force` goes on all the same"
-    )]
-    MateElsewhere { name: String, place: String },
-    #[error(transparent)]
-    Replace(#[from] ReplaceError),
-    #[error(transparent)]
-    Node(#[from] UnfitNode),
-}
 
 impl Handler for AdoptVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
@@ -62,164 +22,6 @@ impl Handler for AdoptVolume {
     }
 }
 
-/// The actions that begin the adoption, also for the volumes that a task mounts together with this one.
-pub(crate) fn adoption(
-    state: &State,
-    request: &AdoptVolume,
-    now: Timestamp,
-    ids: &dyn IdSource,
-) -> Result<Vec<StoreAction>, Failure> {
-    validate::volume_name("Name", &request.name)?;
-    match &request.data {
-        LocalData::Volume(name) => validate::volume_name("From", name)?,
-        LocalData::Folder(path)
-            if path.starts_with('/') && path.len() <= PATH_BYTES_MAX && !path.contains('\0') => {}
-        LocalData::Folder(_) => {
-            return Err(Failure::invalid("`From`: a folder needs an absolute path"));
-        }
-    }
-    let refusal = |why: AdoptionError| {
-        Failure::precondition(format!("can't adopt data as volume `{}`: {why}", request.name))
-    };
-    let node = choose_node(state, request).map_err(refusal)?;
-    if state.volume(request.volume_id).is_none() {
-        return Ok(vec![creation(state, request, node, now).map_err(refusal)?]);
-    }
-    let volume = local_volume(state, request.volume_id)?;
-    if has_begun(volume, request.id) {
-        return Ok(Vec::new());
-    }
-    let as_replacement = ReplaceVolumeData {
-        volume_id: volume.id,
-        id: request.id,
-        source: Source::Local(request.data.clone()),
-        target: Some(node.id),
-        holder_is_off: request.holder_is_off,
-        force: request.force,
-    };
-    let is_doubted = volume.status.doubt.is_some();
-    let is_holder_off = check_holder(state, volume, &as_replacement, is_doubted)
-        .map_err(|err| refusal(err.into()))?;
-    check_stamps(state, volume, &as_replacement).map_err(|err| refusal(err.into()))?;
-    let mut parts = vec![(volume, request.id, request.data.clone())];
-    for mate in mates(state, volume) {
-        match data_beside(state, (volume, &request.data), mate, node) {
-            Ok(data) => {
-                parts.extend(data.map(|data| (mate, OperationId::from_bits(ids.bits()), data)))
-            }
-            Err(_) if request.force => {}
-            Err(why) => return Err(refusal(why)),
-        }
-    }
-    let begun = parts.into_iter().map(|(member, id, data)| {
-        check_storage(state, member, node).map_err(|err| refusal(err.into()))?;
-        begin(
-            state,
-            member,
-            Operation { is_holder_off, ..operation(id, Source::Local(data), node.id, now) },
-        )
-    });
-    begun.collect()
-}
-
-/// The node that has the data. Data under the volume's own name is looked for only on the holder: another node's word
-/// that it has newer data must never be taken by default.
-fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, AdoptionError> {
-    let volume = state.volume(request.volume_id);
-    let mut candidates = BTreeSet::from_iter(request.node_id);
-    if let (LocalData::Volume(name), None) = (&request.data, request.node_id) {
-        if *name == request.name {
-            candidates.extend(volume.map(|volume| volume.node_id));
-        } else {
-            let former = volume.iter().flat_map(|volume| &volume.status.former);
-            let has_stray =
-                |node: &&Node| stamps::strays(state, node).any(|found| found.name == *name);
-            candidates.extend(
-                former
-                    .filter(|former| former.aside_as.as_ref() == Some(name))
-                    .map(|former| former.node_id),
-            );
-            candidates.extend(state.nodes_with_data().filter(has_stray).map(|node| node.id));
-        }
-    }
-    let (Some(id), 1) = (candidates.first().copied(), candidates.len()) else {
-        return Err(AdoptionError::WhichNode);
-    };
-    let silent = || AdoptionError::Silent { node: state.node_name(id) };
-    let node = state.ready_node(id).ok_or_else(silent)?;
-    if let LocalData::Volume(name) = &request.data
-        && state
-            .volume_by_name(id, name)
-            .or(state.name_rival(id, name))
-            .is_some_and(|it| it.id != request.volume_id)
-    {
-        return Err(AdoptionError::OtherVolume { name: name.clone(), node: node.display_name() });
-    }
-    Ok(node)
-}
-
-/// The volume stays closed until the data is in place, so no task starts with an empty one meanwhile.
-fn creation(
-    state: &State,
-    request: &AdoptVolume,
-    node: &Node,
-    now: Timestamp,
-) -> Result<StoreAction, AdoptionError> {
-    let mut volume = Volume::new(request.volume_id, request.name.clone(), node.id);
-    if state
-        .volume_by_name(node.id, &volume.name)
-        .or(state.name_rival(node.id, &volume.name))
-        .is_some()
-    {
-        return Err(AdoptionError::NameTaken { node: node.display_name() });
-    }
-    volume.status.operation =
-        Some(operation(request.id, Source::Local(request.data.clone()), node.id, now));
-    volume.status.awaits_data = true;
-    Ok(StoreAction::Create(Object::Volume(Box::new(volume))))
-}
-
-/// The data of `mate` on the node that belongs with the `adopted` data. `None`: the mate is right as it is.
-fn data_beside(
-    state: &State,
-    (volume, adopted): (&Volume, &LocalData),
-    mate: &Volume,
-    node: &Node,
-) -> Result<Option<LocalData>, AdoptionError> {
-    let is_in_use = *adopted == LocalData::Volume(volume.name.clone());
-    let found = if is_in_use {
-        let mut strays =
-            stamps::strays(state, node).filter(|found| stamps::epoch_of(mate, found).is_some());
-        let is_doubted = mate.node_id == node.id && !stamps::conflicts(state, mate).is_empty();
-        (is_doubted || strays.any(|found| found.name == mate.name)).then(|| mate.name.clone())
-    } else {
-        set_aside_with(volume, adopted, mate, node.id)
-    };
-    let is_of_group = group::others(state, volume).iter().any(|other| other.id == mate.id);
-    let name = mate.name.clone();
-    let place = node.display_name();
-    match found {
-        Some(name) => Ok(Some(LocalData::Volume(name))),
-        None if mate.node_id == node.id && (is_in_use || !is_of_group) => Ok(None),
-        None if is_of_group => Err(AdoptionError::GroupIncomplete { name, place }),
-        None => Err(AdoptionError::MateElsewhere { name, place }),
-    }
-}
-
-/// The name under which the node has set the data of `mate` aside in the same operation as the `adopted` data.
-fn set_aside_with(
-    volume: &Volume,
-    adopted: &LocalData,
-    mate: &Volume,
-    node_id: NodeId,
-) -> Option<String> {
-    let LocalData::Volume(name) = adopted else { return None };
-    let mut own = volume.status.former.iter().filter(|former| former.node_id == node_id);
-    let at = own.find(|former| former.aside_as.as_ref() == Some(name))?.replaced_at?;
-    let mut others = mate.status.former.iter().filter(|former| former.node_id == node_id);
-    others.find(|former| former.replaced_at == Some(at))?.aside_as.clone()
-}
-
 impl Handler for DeclareNodeOff {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let context = call.context;
@@ -227,17 +29,4 @@ impl Handler for DeclareNodeOff {
         let decide = |state: &State| Ok((declaration(state, self.0)?, ()));
         context.propose_decided(&context.store.view(), decide).await
     }
-}
-
-/// As with `--node-is-off`, silence is enough. After a recovery, a silent node takes half a minute to count as down.
-pub(crate) fn declaration(state: &State, id: NodeId) -> Result<Vec<StoreAction>, Failure> {
-    let mut node = Node::clone(state.node(id).ok_or_else(|| Failure::not_found("node", id))?);
-    if state.ready_node(id).is_some() {
-        return Err(Failure::precondition(format!(
-            "node `{}` still answers, so it is not off: if you have just switched it off, try again in a few seconds",
-            node.display_name()
-        )));
-    }
-    let was_awaited = std::mem::take(&mut node.data.owes_report);
-    Ok(Vec::from_iter(was_awaited.then(|| StoreAction::Update(Object::Node(Box::new(node))))))
 }

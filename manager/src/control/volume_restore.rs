@@ -1,34 +1,16 @@
 //! The requests that choose backups and restore them, or rehearse that.
 
 use super::handler::{Call, Handler};
-use super::volume::local_volume;
-use super::volume_data::{await_silence, check_stamps, creation, replacement};
-use crate::context::Context;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::control::request::{
-    RehearseVolume, ReplaceVolumeData, RestoreNewVolume, RestoreVolumes,
+use super::volume_data::await_silence;
+use shoal_model::Volume;
+use shoal_model::control::request::{RehearseVolume, RestoreVolumes};
+use shoal_model::volume::restore::{Decision, Goal, RestoreAnswer};
+use shoal_rules::Failure;
+use shoal_rules::requests::volume_restore::{
+    Leader, Outcome, check, decide, rehearse, stranded, wanted,
 };
-use shoal_model::rpc::ErrorCode;
-use shoal_model::volume::Source;
-use shoal_model::volume::rehearsal::Rehearsal;
-use shoal_model::volume::restore::{
-    Decision, Goal, LISTED_BACKUPS_MAX, ListKey, NamedVolume, Pick, RestoreAnswer,
-};
-use shoal_model::volume::status::BackupChoice;
-use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
-use shoal_rules::volumes::changes::update;
-use shoal_rules::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
-use shoal_rules::volumes::{rehearsal, restore_target};
-use shoal_rules::{Failure, validate};
+use shoal_rules::volumes::restore::Planner;
 use shoal_store::State;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-
-/// What a request has done about one volume and its group.
-#[derive(Default)]
-struct Outcome {
-    decisions: Vec<Decision>,
-    notes: Vec<String>,
-}
 
 impl Handler for RestoreVolumes {
     async fn handle(self, call: Call<'_>) -> Result<RestoreAnswer, Failure> {
@@ -54,7 +36,11 @@ impl Handler for RestoreVolumes {
             if all.decisions.iter().any(is_named) {
                 continue;
             }
-            let decide = |state: &State| Ok(decide(context, state, &self, named));
+            let decide = |state: &State| {
+                let is_missing = &|volume: &Volume| context.volume_feeds.is_missing(volume);
+                let leader = Leader { now: context.clock.now(), ids: &*context.ids, is_missing };
+                Ok(decide(leader, state, &self, named))
+            };
             let outcome = context.propose_decided(&*context.fresh_view().await?, decide).await?;
             all.decisions.extend(outcome.decisions);
             all.notes.extend(outcome.notes);
@@ -68,265 +54,9 @@ impl Handler for RestoreVolumes {
     }
 }
 
-fn check(state: &State, request: &RestoreVolumes) -> Result<(), Failure> {
-    state.volume_credentials(&request.repository).map_err(Failure::invalid)?;
-    if let Pick::Snapshot(start) = &request.pick {
-        validate::snapshot(start)?;
-    }
-    if request.lists.iter().map(|list| list.backups.len()).sum::<usize>() > LISTED_BACKUPS_MAX {
-        let message =
-            format!("the repositories have more than {LISTED_BACKUPS_MAX} backups: keep fewer");
-        return Err(Failure::new(ErrorCode::ResourceExhausted, message));
-    }
-    Ok(())
-}
-
-/// The volumes that the request is about, or else the lists that their plans need. Nothing begins before all lists are there.
-fn wanted(planner: Planner<'_>) -> Result<Result<Vec<NamedVolume>, Vec<ListKey>>, Failure> {
-    let Planner { state, request, .. } = planner;
-    let members = match &request.goal {
-        Goal::Group(named) | Goal::Only(named) | Goal::Choice(named) => vec![member(state, named)?],
-        Goal::Into { target, .. } => vec![member(state, target)?],
-        Goal::All => match planner.all() {
-            Ok(members) => members,
-            Err(Obstacle::Needs(lists)) => return Ok(Err(lists)),
-            Err(Obstacle::InDoubt(why) | Obstacle::Refused(why)) => {
-                return Err(Failure::precondition(why));
-            }
-        },
-    };
-    if members.is_empty() {
-        let location = &request.repository.location;
-        return Err(Failure::precondition(format!("`{location}` has no such backups of volumes")));
-    }
-    let mut needed = Vec::new();
-    for member in members.iter().filter(|member| request.goal != Goal::All || member.is_lost(state))
-    {
-        if let Err(Obstacle::Needs(lists)) = plan(planner, *member)? {
-            let new: Vec<_> = lists.into_iter().filter(|list| !needed.contains(list)).collect();
-            needed.extend(new);
-        }
-    }
-    let named = |member: &Member<'_>| NamedVolume {
-        name: member.name.to_owned(),
-        id: member.volume.map(|volume| volume.id),
-    };
-    Ok(if needed.is_empty() { Ok(members.iter().map(named).collect()) } else { Err(needed) })
-}
-
-fn member<'a>(state: &'a State, named: &'a NamedVolume) -> Result<Member<'a>, Failure> {
-    let Some(id) = named.id else {
-        validate::volume_name("Volume", &named.name)?;
-        return Ok(Member { name: &named.name, volume: None });
-    };
-    local_volume(state, id).map(Member::of)
-}
-
-fn plan<'a>(
-    planner: Planner<'a>,
-    target: Member<'a>,
-) -> Result<Result<Plan<'a>, Obstacle>, Failure> {
-    Ok(match &planner.request.goal {
-        Goal::Into { source, target: named } if source != named => {
-            planner.copy(member(planner.state, source)?, target)
-        }
-        Goal::Choice(_) => planner.copy(target, Member { volume: None, ..target }),
-        Goal::Group(_) | Goal::Only(_) | Goal::Into { .. } | Goal::All => planner.group(target),
-    })
-}
-
-/// Decides about one volume and its group. A refusal leaves the other volumes of the request alone.
-fn decide(
-    context: &Context,
-    state: &State,
-    request: &RestoreVolumes,
-    named: &NamedVolume,
-) -> (Vec<StoreAction>, Outcome) {
-    let planner = Planner { state, request, now: context.clock.now() };
-    attempt(context, planner, named).unwrap_or_else(|failure| {
-        let refused = Decision::Refused { volume: named.name.clone(), error: failure.error };
-        (Vec::new(), Outcome { decisions: vec![refused], notes: Vec::new() })
-    })
-}
-
-fn attempt(
-    context: &Context,
-    planner: Planner<'_>,
-    named: &NamedVolume,
-) -> Result<(Vec<StoreAction>, Outcome), Failure> {
-    let Planner { state, request, .. } = planner;
-    let target = member(state, named)?;
-    if let Some(outcome) = settled(state, request, target) {
-        return Ok((Vec::new(), outcome));
-    }
-    let name = target.name;
-    let verb =
-        if matches!(request.goal, Goal::Choice(_)) { "choose a backup of" } else { "restore" };
-    let explain = |why: String| format!("can't {verb} volume `{name}`: {why}");
-    let plan = match plan(planner, target)? {
-        Ok(plan) => plan,
-        Err(Obstacle::InDoubt(why)) => {
-            let doubt = Decision::InDoubt { volume: name.to_owned(), reason: explain(why) };
-            return Ok((Vec::new(), Outcome { decisions: vec![doubt], notes: Vec::new() }));
-        }
-        Err(Obstacle::Refused(why)) => return Err(Failure::precondition(explain(why))),
-        Err(Obstacle::Needs(_)) => return Err(Failure::out_of_date("volume", name)),
-    };
-    if matches!(request.goal, Goal::Choice(_)) {
-        let decisions =
-            plan.parts.iter().map(|part| Decision::Chosen(part.backup.clone())).collect();
-        return Ok((Vec::new(), Outcome { decisions, notes: plan.notes }));
-    }
-    let node_id = request.node_id.map_or_else(|| restore_target::choose(state, &plan), Ok);
-    let node_id = node_id.map_err(|why| Failure::precondition(explain(why.to_string())))?;
-    let mut actions = Vec::new();
-    let mut decisions = Vec::new();
-    for part in &plan.parts {
-        actions.extend(begin(context, planner, &plan, part, node_id)?);
-        let (id, volume_id) = ids(request, &plan, part);
-        let volume = part.member.name.to_owned();
-        decisions.push(Decision::Begun {
-            volume,
-            volume_id,
-            id,
-            backup: Some(part.backup.clone()),
-        });
-    }
-    Ok((actions, Outcome { decisions, notes: plan.notes }))
-}
-
-/// The outcome for a volume that needs no plan: an earlier attempt has begun its restore, or [`Goal::All`] leaves it alone.
-fn settled(state: &State, request: &RestoreVolumes, target: Member<'_>) -> Option<Outcome> {
-    let begun = |volume: &Volume, id| Decision::Begun {
-        volume: volume.name.clone(),
-        volume_id: volume.id,
-        id,
-        backup: None,
-    };
-    if request.goal != Goal::All {
-        let earlier = state.volumes().filter_map(|volume| {
-            let running = volume.status.operation.as_ref().map(|operation| operation.id);
-            let ended = volume.status.last_operation.as_ref().map(|outcome| outcome.id);
-            let is_ours =
-                |id: &OperationId| [request.id, derived_id(request, &volume.name)].contains(id);
-            running.into_iter().chain(ended).find(is_ours).map(|id| begun(volume, id))
-        });
-        let decisions: Vec<_> = earlier.collect();
-        return (!decisions.is_empty()).then(|| Outcome { decisions, notes: Vec::new() });
-    }
-    let volume = target.volume?;
-    let running = volume.status.operation.as_ref();
-    if let Some(operation) =
-        running.filter(|operation| matches!(operation.source, Source::Backup { .. }))
-    {
-        return Some(Outcome { decisions: vec![begun(volume, operation.id)], notes: Vec::new() });
-    }
-    let note = format!(
-        "Volume `{}` is left as it is on {}: to replace its data, restore it by name.",
-        volume.name,
-        state.node_name(volume.node_id)
-    );
-    (!target.is_lost(state)).then(|| Outcome { decisions: Vec::new(), notes: vec![note] })
-}
-
-/// The ids of the operation and of the volume. They follow from the request, so that it can be repeated.
-fn ids(request: &RestoreVolumes, plan: &Plan<'_>, part: &Part<'_>) -> (OperationId, VolumeId) {
-    let name = part.member.name;
-    let is_asked_for = request.goal != Goal::All
-        && plan.parts.first().is_some_and(|first| first.member.name == name);
-    let id = if is_asked_for { request.id } else { derived_id(request, name) };
-    (id, part.member.volume.map_or(VolumeId::from_bits(id.bits()), |volume| volume.id))
-}
-
-fn derived_id(request: &RestoreVolumes, name: &str) -> OperationId {
-    let mut hasher = DefaultHasher::new();
-    name.hash(&mut hasher);
-    OperationId::from_bits(request.id.bits() ^ u128::from(hasher.finish()))
-}
-
-/// The actions that begin the restore of one part.
-fn begin(
-    context: &Context,
-    planner: Planner<'_>,
-    plan: &Plan<'_>,
-    part: &Part<'_>,
-    node_id: NodeId,
-) -> Result<Vec<StoreAction>, Failure> {
-    let Planner { state, request, now } = planner;
-    let (id, volume_id) = ids(request, plan, part);
-    let repository = part.repository.clone();
-    let choice = BackupChoice {
-        volume: part.backup.volume.clone(),
-        volume_id: part.backup.volume_id,
-        snapshot: Some(part.backup.snapshot.clone()),
-        at: Some(part.backup.at),
-    };
-    if let Some(volume) = part.member.volume {
-        let restore = ReplaceVolumeData {
-            volume_id,
-            id,
-            source: Source::Backup { repository, choice },
-            target: Some(node_id),
-            holder_is_off: request.holder_is_off,
-            force: request.force,
-        };
-        let refusal =
-            |why| Failure::precondition(format!("can't restore volume `{}`: {why}", volume.name));
-        check_stamps(state, volume, &restore).map_err(refusal)?;
-        // The plan has the whole group, or the user's word.
-        let restore = ReplaceVolumeData { force: true, ..restore };
-        let is_missing = context.volume_feeds.is_missing(volume);
-        return replacement(state, &restore, is_missing, now, &*context.ids);
-    }
-    let name = part.member.name.to_owned();
-    let restore =
-        RestoreNewVolume { volume_id, id, name, node_id: Some(node_id), repository, choice };
-    let mut actions = creation(state, &restore, now)?;
-    if let Some(StoreAction::Create(Object::Volume(volume))) = actions.last_mut() {
-        let all = plan.parts.iter().map(|other| ids(request, plan, other).1);
-        volume.status.together = all.filter(|other| *other != volume_id).collect();
-        volume.status.together.sort();
-    }
-    Ok(actions)
-}
-
-fn stranded(state: &State, decisions: &[Decision]) -> Vec<String> {
-    let begun = decisions.iter().filter_map(|decision| match decision {
-        Decision::Begun { volume_id, .. } => state.volume(*volume_id),
-        Decision::Chosen(_) | Decision::InDoubt { .. } | Decision::Refused { .. } => None,
-    });
-    begun.flat_map(|volume| restore_target::stranded(state, volume)).collect()
-}
-
 impl Handler for RehearseVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| Ok((rehearse(state, &self, call.context.clock.now())?, ()));
         call.context.propose_decided(call.state, decide).await
     }
-}
-
-/// A rehearsal that is running gives way: it may be stuck, or be of an older backup.
-fn rehearse(
-    state: &State,
-    request: &RehearseVolume,
-    now: Timestamp,
-) -> Result<Vec<StoreAction>, Failure> {
-    let mut volume = local_volume(state, request.volume_id)?.clone();
-    let rehearsals = &volume.status.rehearsals;
-    let known = [
-        rehearsals.running.as_ref().map(|running| running.id),
-        rehearsals.last_success.as_ref().map(|proof| proof.id),
-        rehearsals.last_failure.as_ref().map(|failure| failure.id),
-    ];
-    if known.contains(&Some(request.id)) {
-        return Ok(Vec::new());
-    }
-    if let Err(why) = rehearsal::Setup::of(state, &volume) {
-        return Err(Failure::precondition(format!(
-            "can't rehearse volume `{}`: {why}",
-            volume.name
-        )));
-    }
-    volume.status.rehearsals.running = Some(Rehearsal::new(request.id, now));
-    Ok(vec![update(volume)])
 }

@@ -20,6 +20,7 @@ use shoal_rules::deployment::canary;
 use shoal_rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
 use shoal_rules::deployment::reversal::{self, has_rolled_itself_back};
 use shoal_rules::deployment::steps::{Steps, is_in_the_way, may_take};
+use shoal_rules::requests::stack::EXPIRY;
 use shoal_rules::{Failure, IdSource, Moment, Pass, service};
 use shoal_store::bounds::COMMAND_BYTES_MAX;
 use shoal_store::consensus::ProposeError;
@@ -27,9 +28,6 @@ use shoal_store::{Change, Entity, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Parts that were never committed, and a stack whose objects are all gone, are deleted after this long.
-pub(crate) const EXPIRY: Duration = Duration::from_secs(600);
 
 /// An entry that has reached these limits gets no further step. Its remaining room is for the stack's record.
 const BATCH_BYTES_MAX: usize = 1 << 20;

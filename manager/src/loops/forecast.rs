@@ -11,6 +11,7 @@ use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
 use shoal_model::{
     NodeId, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
 };
+use shoal_rules::requests::stack_commit::TrialStore;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,5 +155,19 @@ impl Forecast {
         let ready = state == TaskState::Running;
         let status = Box::new(TaskStatus { state, at, ready, ..task.status.clone() });
         Some(StoreAction::SetTaskStatus { task_id: task.id, status })
+    }
+}
+
+impl TrialStore for Forecast {
+    fn state(&self) -> &State {
+        &self.state
+    }
+
+    fn apply(&mut self, actions: Vec<StoreAction>) -> Result<(), Rejection> {
+        Self::apply(self, actions)
+    }
+
+    fn watch(&mut self, id: ServiceId) {
+        Self::watch(self, id);
     }
 }

@@ -13,13 +13,13 @@ mod root;
 mod tests;
 
 use crate::context::Context;
-use crate::quorum;
 use crate::runner::{self, Jobs, Reconciler};
 use futures_util::FutureExt as _;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
+use shoal_rules::quorum;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::consensus::{Member, ProposeError};
 use shoal_store::{Change, Entity, State};

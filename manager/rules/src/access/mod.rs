@@ -32,6 +32,6 @@ pub(crate) use objects::refuse_shared_secret;
 pub use sight::Sight;
 pub(crate) use spec::is_confined;
 pub use spec::locked_stacks;
-pub use stacks::no_versions;
+pub(crate) use stacks::no_versions;
 pub use texts::censor;
 pub use views::certificate;

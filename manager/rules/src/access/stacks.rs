@@ -13,7 +13,7 @@ pub(super) fn look(sight: Sight<'_>, name: &str, role: Role) -> Result<(), Failu
 }
 
 /// The store has no stack of this name.
-pub fn no_versions(name: &str) -> Failure {
+pub(crate) fn no_versions(name: &str) -> Failure {
     let text = format!("stack `{name}` has no versions: `shoal stack deploy` makes one");
     Failure::new(ErrorCode::NotFound, text)
 }

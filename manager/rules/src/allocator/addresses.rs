@@ -76,7 +76,10 @@ impl<'a> Addresses<'a> {
     ///
     /// # Errors
     /// See [`AllocationError`].
-    pub fn virtual_address(&mut self, network: NetworkId) -> Result<Ipv4Addr, AllocationError> {
+    pub(crate) fn virtual_address(
+        &mut self,
+        network: NetworkId,
+    ) -> Result<Ipv4Addr, AllocationError> {
         self.book(network)?.take_virtual()
     }
 

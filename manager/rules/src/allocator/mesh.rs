@@ -21,7 +21,7 @@ const SUBNET_BITS: u32 = 64;
 const NODE_NUMBER_MAX: u32 = 65_534;
 
 /// The unique local /48 of a cluster: `fd`, then 40 bits of a hash of its id.
-pub fn cluster_prefix(id: ClusterId) -> Ipv6Net {
+pub(crate) fn cluster_prefix(id: ClusterId) -> Ipv6Net {
     let bits = id.bits();
     // The finalizer of splitmix64 over both halves: any bit of the id changes every bit of the prefix.
     let [high, low] = [(bits >> 64) as u64, bits as u64];
@@ -38,7 +38,7 @@ const fn mix(mut value: u64) -> u64 {
 }
 
 /// The /64 with that number under the cluster's prefix; 0 is the mesh.
-pub fn subnet(id: ClusterId, number: u16) -> Ipv6Net {
+pub(crate) fn subnet(id: ClusterId, number: u16) -> Ipv6Net {
     let first = cluster_prefix(id).network().to_bits() | (u128::from(number) << SUBNET_BITS);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(first), SUBNET_PREFIX_LEN)
 }

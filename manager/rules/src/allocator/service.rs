@@ -10,10 +10,10 @@ use shoal_store::{State, clash};
 use std::collections::BTreeSet;
 
 /// First of the ports that are given to services which leave the choice to us.
-pub const DYNAMIC_PORT_FIRST: u16 = 30_000;
+pub(crate) const DYNAMIC_PORT_FIRST: u16 = 30_000;
 
 /// The last of these ports.
-pub const DYNAMIC_PORT_LAST: u16 = 32_767;
+pub(crate) const DYNAMIC_PORT_LAST: u16 = 32_767;
 
 /// Fills in the virtual addresses and ports that the spec of `service` requests, keeping existing ones that are still
 /// wanted. Returns the changes that must precede the change to the service.

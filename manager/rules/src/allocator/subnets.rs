@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 /// Prefix lengths of IPv4 subnets.
-pub const IPV4_PREFIX_LEN: RangeInclusive<u8> = 8..=29;
+pub(crate) const IPV4_PREFIX_LEN: RangeInclusive<u8> = 8..=29;
 
 /// The network of published ports has every task that publishes a port and is in no network: it gets more than others.
 const INGRESS_PREFIX_LEN: u8 = 20;

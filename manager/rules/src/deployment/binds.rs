@@ -15,7 +15,7 @@ const NODES_MAX: usize = 50;
 const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 /// The binds of the services among `items`, each with the nodes on which its tasks may run.
-pub fn needed(state: &State, items: &[&Item]) -> Vec<NeededBind> {
+pub(crate) fn needed(state: &State, items: &[&Item]) -> Vec<NeededBind> {
     let services = items.iter().filter_map(|item| Some((&item.place, &item.service()?.spec)));
     let binds = services.flat_map(|(place, spec)| {
         sources(&spec.task).map(move |source| NeededBind {

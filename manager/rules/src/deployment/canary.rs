@@ -17,7 +17,7 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 
 /// Checks the canary that a request asks for, and that the stack has none that the request would carry to all tasks.
-pub fn check_options(before: Option<&Stack>, request: &DeployStack) -> Result<(), Failure> {
+pub(crate) fn check_options(before: Option<&Stack>, request: &DeployStack) -> Result<(), Failure> {
     let name = &request.name;
     match request.options.canary {
         None if before.is_some_and(|stack| stack.undecided_canary().is_some()) => {

@@ -199,7 +199,11 @@ pub fn note_restarts(
 /// needs its database to start would crash meanwhile, and take a good deployment back.
 ///
 /// The deployment turns the state `before` into `after`. Each of the `services` comes after those that it depends on.
-pub fn race_warnings(services: &[&StackService], before: &State, after: &State) -> Vec<String> {
+pub(crate) fn race_warnings(
+    services: &[&StackService],
+    before: &State,
+    after: &State,
+) -> Vec<String> {
     let with_new_tasks = services.iter().filter_map(|service| {
         let old = before.service_by_name(&service.spec.name)?;
         after.service_by_name(&service.spec.name).filter(|new| new.spec.task != old.spec.task)

@@ -43,7 +43,7 @@ pub fn note_change(member: &mut Member, before: &State, after: &State) {
 
 /// A deployment that takes over from an unfinished one also answers for what that one has changed. Otherwise a service
 /// that was still updating would go back two versions, and the others only one.
-pub fn inherit(state: &State, before: &Stack, deployment: &mut Deployment) {
+pub(crate) fn inherit(state: &State, before: &Stack, deployment: &mut Deployment) {
     let unfinished = &before.deployment;
     // A deployment that only waits for a new service has been complete for all others, perhaps for weeks.
     let is_midway =

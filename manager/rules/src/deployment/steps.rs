@@ -37,7 +37,7 @@ pub struct Steps<'a> {
 }
 
 /// Whether the labels ask for the stack.
-pub fn is_of(stack: &str, labels: &Labels) -> bool {
+pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
     labels.get(STACK_LABEL).is_some_and(|name| name == stack)
 }
 
@@ -126,7 +126,7 @@ impl<'a> Steps<'a> {
     }
 
     /// Whether the secret keeps its data in this deployment. An old password would not open the repository any more.
-    pub fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
+    pub(crate) fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
         self.is_rollback && state.backup_secret_user(stored).is_some()
     }
 

@@ -7,7 +7,7 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For each node, the peers that do not answer its probes through the mesh.
-pub type Suspects = BTreeMap<NodeId, BTreeSet<NodeId>>;
+pub(crate) type Suspects = BTreeMap<NodeId, BTreeSet<NodeId>>;
 
 /// Whether a broken path of the mesh explains the outage that the proxy of this node reports.
 pub fn lacks_path(state: &State, suspects: &Suspects, node_id: NodeId, outage: &Outage) -> bool {

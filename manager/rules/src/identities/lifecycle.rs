@@ -164,7 +164,7 @@ pub fn invite_again(
 }
 
 /// The write that changes an identity's grants. `None` if they stay as they are.
-pub fn change_grants(
+pub(crate) fn change_grants(
     identity: &Identity,
     change: &GrantChange,
 ) -> Result<Option<StoreAction>, Failure> {

@@ -141,7 +141,7 @@ pub fn removal_warning(state: &State, id: ProviderId, now: Timestamp) -> Option<
 }
 
 /// The identities that log in through a provider, each with its rule.
-pub fn users(state: &State, id: ProviderId) -> impl Iterator<Item = (&Identity, &OidcRule)> {
+pub(crate) fn users(state: &State, id: ProviderId) -> impl Iterator<Item = (&Identity, &OidcRule)> {
     state.identities().filter_map(move |identity| match &identity.kind {
         IdentityKind::Oidc(rule) if rule.provider_id == id => Some((&**identity, rule)),
         IdentityKind::Oidc(_) | IdentityKind::Person | IdentityKind::Token => None,

@@ -25,7 +25,7 @@ pub fn receiver(spec: &ReceiverSpec) -> Result<(), Invalid> {
 }
 
 /// Checks a receiver of the audit log.
-pub fn audit_receiver(receiver: &AuditReceiver) -> Result<(), Invalid> {
+pub(crate) fn audit_receiver(receiver: &AuditReceiver) -> Result<(), Invalid> {
     word("Name", &receiver.name)?;
     match &receiver.destination {
         Destination::Http { url, .. } => http_url(&url.0),

@@ -19,20 +19,23 @@ mod tests;
 mod traefik;
 mod volume;
 
-pub use alert::{audit_receiver, receiver, silence};
+pub(crate) use alert::audit_receiver;
+pub use alert::{receiver, silence};
 pub use cluster::cluster;
 pub(crate) use container::container;
-pub use names::{image_reference, network_name, service_name, volume_name};
-pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};
+pub(crate) use names::{network_name, service_name, volume_name};
+pub use network::{attachment, network};
 pub use node::node;
 pub(crate) use placement::near_rules;
 pub(crate) use route::{route_page, routes};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
-pub(crate) use traefik::{label_conflicts, traefik_file};
-pub use traefik::{traefik_labels, traefik_settings};
-pub(crate) use volume::declared_repositories;
-pub use volume::{backup_choice, check_period, repository, snapshot, volume_policy};
+pub use traefik::traefik_settings;
+pub(crate) use traefik::{label_conflicts, traefik_file, traefik_labels};
+pub use volume::snapshot;
+pub(crate) use volume::{
+    backup_choice, check_period, declared_repositories, repository, volume_policy,
+};
 
 use shoal_model::Labels;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -41,13 +44,13 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 pub const REPLICAS_MAX: u64 = 100_000;
 
 /// Longest duration of a spec, in nanoseconds: 365 days.
-pub const DURATION_NS_MAX: u64 = 365 * 24 * 3600 * 1_000_000_000;
+pub(crate) const DURATION_NS_MAX: u64 = 365 * 24 * 3600 * 1_000_000_000;
 
 /// Maximum number of entries of one list in a spec.
-pub const LIST_ENTRIES_MAX: usize = 1_000;
+pub(crate) const LIST_ENTRIES_MAX: usize = 1_000;
 
 /// Maximum number of labels of one object.
-pub const LABELS_MAX: usize = 1_000;
+pub(crate) const LABELS_MAX: usize = 1_000;
 
 /// The reason a spec is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

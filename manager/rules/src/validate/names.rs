@@ -19,7 +19,7 @@ const IMAGE_CHARS_MAX: usize = 4_096;
 ///
 /// # Errors
 /// [`Invalid`] naming `Name`.
-pub fn service_name(name: &str) -> Result<(), Invalid> {
+pub(crate) fn service_name(name: &str) -> Result<(), Invalid> {
     ensure(!name.is_empty(), "Name", || "the name is empty: set one with `--name`".to_owned())?;
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let edges = [name.bytes().next(), name.bytes().last()];
@@ -39,7 +39,7 @@ pub fn service_name(name: &str) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// [`Invalid`] naming `Name`.
-pub fn network_name(name: &str) -> Result<(), Invalid> {
+pub(crate) fn network_name(name: &str) -> Result<(), Invalid> {
     ensure(!name.is_empty(), "Name", || "the name is empty: specify one".to_owned())?;
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let edges = [name.bytes().next(), name.bytes().last()];
@@ -59,7 +59,7 @@ pub fn network_name(name: &str) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// [`Invalid`] naming `field`.
-pub fn volume_name(field: &str, name: &str) -> Result<(), Invalid> {
+pub(crate) fn volume_name(field: &str, name: &str) -> Result<(), Invalid> {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let well_formed = name.bytes().all(inner)
         && name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric())
@@ -78,7 +78,7 @@ pub fn volume_name(field: &str, name: &str) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// [`Invalid`] naming `TaskTemplate.ContainerSpec.Image`.
-pub fn image_reference(image: &str) -> Result<(), Invalid> {
+pub(crate) fn image_reference(image: &str) -> Result<(), Invalid> {
     const FIELD: &str = "TaskTemplate.ContainerSpec.Image";
     ensure(!image.is_empty(), FIELD, || "an image is required, such as `nginx:1.29`".to_owned())?;
     ensure(image.len() <= IMAGE_CHARS_MAX, FIELD, || {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 const RESERVED: [&str; 5] = ["bridge", "host", "none", "default", INGRESS_NETWORK];
 
 /// Maximum number of networks of one container.
-pub const NETWORKS_PER_CONTAINER_MAX: usize = 32;
+pub(crate) const NETWORKS_PER_CONTAINER_MAX: usize = 32;
 
 /// Maximum number of aliases in one network.
 const ALIASES_MAX: usize = 100;

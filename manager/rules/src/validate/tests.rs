@@ -1,6 +1,7 @@
 //! Tables of specs and their refusals.
 
-use super::{attachment, cluster, image_reference, network, service, service_name, volume_name};
+use super::names::image_reference;
+use super::{attachment, cluster, network, service, service_name, volume_name};
 use shoal_model::network::{AttachmentRequest, NetworkAttachment, NetworkSpec};
 use shoal_model::spec::{
     EndpointMode, Healthcheck, Mount, MountKind, PortConfig, PublishMode, Ulimit,

@@ -16,7 +16,11 @@ const ITEM_BYTES_MAX: usize = 256;
 ///
 /// # Errors
 /// [`Invalid`] if they are wrong, or if the labels are switched on while one of them claims the route of a spec.
-pub fn traefik_labels(state: &State, new: &ClusterSpec, old: &ClusterSpec) -> Result<(), Invalid> {
+pub(crate) fn traefik_labels(
+    state: &State,
+    new: &ClusterSpec,
+    old: &ClusterSpec,
+) -> Result<(), Invalid> {
     let switches_on = new.traefik_labels && !old.traefik_labels;
     if switches_on || new.traefik != old.traefik {
         traefik_settings(state, &new.traefik)?;

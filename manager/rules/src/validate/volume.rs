@@ -31,7 +31,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 
 /// Checks a policy by itself.
-pub fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
+pub(crate) fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
     let VolumePolicy { backup, copies, apart: _, one_writer: _, off, snapshots } = policy;
     ensure(!off.iter().any(|part| part.is_in(policy)), &format!("{field}.Off"), || {
         "it turns off a setting that is given too: leave one of them out".to_owned()
@@ -44,7 +44,7 @@ pub fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> 
 }
 
 /// Checks that a node may have the credentials of the policy's repository.
-pub fn repository(field: &str, state: &State, policy: &VolumePolicy) -> Result<(), Invalid> {
+pub(crate) fn repository(field: &str, state: &State, policy: &VolumePolicy) -> Result<(), Invalid> {
     let Some(backup) = &policy.backup else { return Ok(()) };
     let credentials = state.volume_credentials(&backup.repository);
     credentials.map(drop).map_err(|why| Invalid::new(format!("{field}.Backup.Secret"), why))
@@ -108,7 +108,7 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
 }
 
 /// Checks the time between two checks or rehearsals.
-pub fn check_period(field: &str, every: Option<Duration>) -> Result<(), Invalid> {
+pub(crate) fn check_period(field: &str, every: Option<Duration>) -> Result<(), Invalid> {
     ensure(every.is_none_or(|every| every.is_zero() || every >= CHECK_PERIOD_MIN), field, || {
         format!("use at least {CHECK_PERIOD_MIN:?}, or 0 for never")
     })
@@ -151,7 +151,7 @@ fn image_size(field: &str, size_bytes: Option<u64>) -> Result<(), Invalid> {
 }
 
 /// These texts become arguments of restic.
-pub fn backup_choice(choice: &BackupChoice) -> Result<(), Invalid> {
+pub(crate) fn backup_choice(choice: &BackupChoice) -> Result<(), Invalid> {
     let BackupChoice { volume, volume_id: _, snapshot, at: _ } = choice;
     names::volume_name("Volume", volume)?;
     snapshot.iter().try_for_each(|start| self::snapshot(start))

@@ -200,7 +200,7 @@ pub fn instant(state: &State, volume: &Volume, node_id: NodeId) -> Option<(u128,
 }
 
 /// Checks that the failover leaves no volume behind, and takes each group at one instant.
-pub fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), NoFailover> {
+pub(crate) fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), NoFailover> {
     if let Some(flaw) = failover.flaws.first() {
         return Err(flaw.clone());
     }

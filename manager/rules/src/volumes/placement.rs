@@ -116,7 +116,7 @@ pub fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), Un
 }
 
 /// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is there, no rule stops them.
-pub fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
+pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     for (service, task) in state.volume_claimants(volume) {
         for rule in state
             .relations(service)
@@ -165,7 +165,7 @@ pub fn mates<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
 }
 
 /// How many of `companions` are on the node, have a copy there, or are on their way to it.
-pub fn company(companions: &[&Volume], node: NodeId) -> usize {
+pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
     let is_there = |volume: &Volume| {
         volume.node_id == node
             || volume.status.copies.iter().any(|copy| copy.node_id == node)

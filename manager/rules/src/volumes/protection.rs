@@ -76,7 +76,7 @@ fn differs(part: Protection, before: &VolumePolicy, now: &VolumePolicy) -> bool 
 
 /// The spec with which a service returns to its earlier spec `old`. It keeps the present declarations: older ones may turn
 /// something off, keep fewer backups, or name a repository that is gone. Only an "off" of the present spec is undone.
-pub fn for_rollback(state: &State, old: &ServiceSpec) -> ServiceSpec {
+pub(crate) fn for_rollback(state: &State, old: &ServiceSpec) -> ServiceSpec {
     let present = state.service_by_name(&old.name).map(|service| &service.spec);
     let nothing = VolumePolicy::default();
     let mut volumes = BTreeMap::new();

@@ -469,7 +469,7 @@ impl<'a> Planner<'a> {
 
 /// A request would replace the data of one volume, but not that of the `names` which a task writes together with it.
 #[derive(Debug, thiserror::Error)]
-pub enum SplitsGroup {
+pub(crate) enum SplitsGroup {
     #[error("{}", needs_force(.names, "this request restores it alone"))]
     Restore { names: String },
     #[error(
@@ -480,7 +480,11 @@ pub enum SplitsGroup {
 }
 
 /// Refuses to give a volume data from a `source` that does not take the others of its group along.
-pub fn check_alone(state: &State, volume: &Volume, source: &Source) -> Result<(), SplitsGroup> {
+pub(crate) fn check_alone(
+    state: &State,
+    volume: &Volume,
+    source: &Source,
+) -> Result<(), SplitsGroup> {
     let others = group::others(state, volume);
     if others.is_empty() {
         return Ok(());

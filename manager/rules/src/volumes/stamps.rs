@@ -36,7 +36,7 @@ fn is_in_place(volume: &Volume, node_id: NodeId, found: &FoundData) -> bool {
 }
 
 /// The data on the node that no record accounts for.
-pub fn strays<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = &'a FoundData> {
+pub(crate) fn strays<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = &'a FoundData> {
     node.data.strays.iter().filter(|found| !is_on_record(state, node.id, found))
 }
 
@@ -61,12 +61,12 @@ pub fn conflicts<'a>(state: &'a State, volume: &Volume) -> Vec<(&'a Node, &'a Fo
 }
 
 /// The nodes whose stamps the volumes wait for.
-pub fn awaited(state: &State) -> impl Iterator<Item = &Node> {
+pub(crate) fn awaited(state: &State) -> impl Iterator<Item = &Node> {
     state.nodes_with_data().filter(|node| node.data.owes_report)
 }
 
 /// An epoch above all that the disks have of the volume, if the next one of its record is not.
-pub fn next_epoch(state: &State, volume: &Volume) -> Option<u64> {
+pub(crate) fn next_epoch(state: &State, volume: &Volume) -> Option<u64> {
     let newest = conflicts(state, volume)
         .into_iter()
         .filter_map(|(_, found)| epoch_of(volume, found))

@@ -50,7 +50,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWrite
 }
 
 /// Checks that the volume could be given one writer now.
-pub fn check_volume(state: &State, volume: &Volume) -> Result<(), SecondWriter> {
+pub(crate) fn check_volume(state: &State, volume: &Volume) -> Result<(), SecondWriter> {
     let mut writers = Vec::new();
     for spec in state.live_services().map(|service| &service.spec) {
         if let Some(name) = mount_name(spec, volume).filter(|name| writes(spec, name)) {
@@ -132,7 +132,11 @@ pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a str,
 }
 
 /// The volume that `spec` begins to write, and that the service `old` writes too. This happens when `old` was renamed.
-pub fn taken_volume<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Option<&'a str> {
+pub(crate) fn taken_volume<'a>(
+    state: &State,
+    old: &Service,
+    spec: &'a ServiceSpec,
+) -> Option<&'a str> {
     let before = present_spec(state, spec);
     let is_new = |name: &str| !before.is_some_and(|before| before.task.writes(name));
     let is_olds = |name: &str| {
@@ -143,7 +147,11 @@ pub fn taken_volume<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> 
 }
 
 /// Like [`taken_volume`], for a path of the host.
-pub fn taken_path<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Option<&'a str> {
+pub(crate) fn taken_path<'a>(
+    state: &State,
+    old: &Service,
+    spec: &'a ServiceSpec,
+) -> Option<&'a str> {
     let has = |spec: &ServiceSpec, path: &str| spec.task.written_paths().any(|own| own == path);
     let before = present_spec(state, spec);
     let mut paths = spec.task.written_paths();

@@ -7,7 +7,7 @@
 mod moves;
 mod search;
 
-pub(crate) use search::{is_updating, recent_failure};
+pub(crate) use search::recent_failure;
 
 use search::{Finding, Mandate};
 use shoal_model::placement::Rebalance;

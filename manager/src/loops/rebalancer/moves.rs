@@ -1,10 +1,11 @@
 //! The steps of one move: start the new task, wait until it has proved itself, stop the old one.
 
-use super::search::{is_updating, movable};
+use super::search::movable;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::placement::{FailedMove, Move, Rebalance};
 use shoal_model::{NodeState, Service, Task, TaskState, Timestamp};
 use shoal_rules::orchestrator::{is_current, probation_left, task_for_slot};
+use shoal_rules::requests::rebalance::is_updating;
 use shoal_rules::task::is_on_down_node;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Relation, Relief};

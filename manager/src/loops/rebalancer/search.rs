@@ -3,6 +3,7 @@
 use shoal_model::placement::{AffinityKind, FailedMove};
 use shoal_model::{Node, Service, Task, TaskState, Timestamp};
 use shoal_rules::orchestrator::is_current;
+use shoal_rules::requests::rebalance::is_updating;
 use shoal_rules::task::in_rotation;
 use shoal_scheduler::{Cluster, Levelling, Relation, Relief, TaskRequest, best_move};
 use shoal_store::State;
@@ -97,14 +98,6 @@ pub(super) fn movable<'a>(
     let tasks =
         state.tasks_by_service(service.id).map(|task| &**task).filter(move |it| !has_data(it));
     tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))
-}
-
-/// Whether an update or a canary is replacing the service's tasks.
-pub(crate) fn is_updating(service: &Service) -> bool {
-    service
-        .update_status
-        .as_ref()
-        .is_some_and(|status| status.state.is_moving() || status.state.is_paused())
 }
 
 /// The failed move that holds back the next one. A request forgets it.

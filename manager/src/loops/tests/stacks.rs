@@ -2,8 +2,7 @@
 
 use super::clocks::DAY_S;
 use super::world::World;
-use crate::control::stack_commit::{next_stack, trial};
-use crate::loops::deployer::{Deployer, EXPIRY};
+use crate::loops::deployer::Deployer;
 use crate::loops::forecast::Forecast;
 use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
@@ -20,6 +19,8 @@ use shoal_model::stack::{
 };
 use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
 use shoal_rules::deployment::steps::Steps;
+use shoal_rules::requests::stack::EXPIRY;
+use shoal_rules::requests::stack_commit::{next_stack, trial};
 use shoal_rules::{Moment, preview};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The steps of scripts that concern volumes. The user's commands go through the real handlers.
 
 use super::world::World;
-use crate::control::{volume, volume_data};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
@@ -16,6 +15,7 @@ use shoal_model::volume::{
 };
 use shoal_model::zone::Zone;
 use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
+use shoal_rules::requests::{volume, volume_data};
 use shoal_rules::volumes::failover;
 use shoal_rules::{Failure, IdSource as _, secret};
 use std::time::Duration;

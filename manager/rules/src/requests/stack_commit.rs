@@ -1,7 +1,12 @@
 //! Checks a whole version before anything of it counts, and makes the stack that names it.
 
-use crate::loops::forecast::Forecast;
+use crate::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
+use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
+use crate::deployment::{binds, canary, passwords, reversal};
+use crate::volumes::writers;
+use crate::{Failure, images, labels, preview, rollback, service};
 use shoal_model::cluster::Redacted;
+use shoal_model::command::{Rejection, StoreAction};
 use shoal_model::control::request::DeployStack;
 use shoal_model::control::{Deployed, StackChange};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
@@ -11,11 +16,6 @@ use shoal_model::stack::{
     StackNetwork, StackSecret, StackVersion, Stage,
 };
 use shoal_model::{Author, Meta, Service, ServiceId, ServiceSpec, StackId, level};
-use shoal_rules::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
-use shoal_rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use shoal_rules::deployment::{binds, canary, passwords, reversal};
-use shoal_rules::volumes::writers;
-use shoal_rules::{Failure, images, labels, preview, rollback, service};
 use shoal_store::State;
 use shoal_store::consensus::ProposeError;
 use std::collections::BTreeSet;
@@ -31,11 +31,24 @@ const EARLIER_VERSIONS_MAX: usize = 10;
 /// Maximum number of errors that one refusal lists.
 const ERRORS_MAX: usize = 20;
 
+/// A copy of the store on which a version is tried. The manager's copy can run the loops
+/// afterwards, to make a plan.
+pub trait TrialStore {
+    /// The copy as it is now.
+    fn state(&self) -> &State;
+
+    /// Applies the actions as one entry.
+    fn apply(&mut self, actions: Vec<StoreAction>) -> Result<(), Rejection>;
+
+    /// Has the plan report on the service, even if nothing writes it.
+    fn watch(&mut self, id: ServiceId);
+}
+
 /// The stack once the version counts. `request` has its id, its options, and the deployment that it follows.
 ///
 /// # Errors
 /// Another deployment was committed since the caller read the stack.
-pub(crate) fn next_stack(
+pub fn next_stack(
     state: &State,
     steps: &Steps<'_>,
     request: &DeployStack,
@@ -133,7 +146,7 @@ fn repeated(old: StackVersion, new: StackVersion) -> StackVersion {
 }
 
 /// The item that keeps the log of the version's builds. A rollback has that item already.
-pub(crate) fn build_log(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Option<Item> {
+pub fn build_log(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Option<Item> {
     if request.plan || request.restores.is_some() || state.feature_level() < level::V0_2 {
         return None;
     }
@@ -233,13 +246,13 @@ fn trim(earlier: &mut Vec<StackVersion>) {
 ///
 /// # Errors
 /// One line for each item that the store would refuse.
-pub(crate) fn trial(
-    copy: &mut Forecast,
+pub fn trial(
+    copy: &mut dyn TrialStore,
     steps: &Steps<'_>,
     mut stack: Stack,
 ) -> Result<Deployed, Failure> {
     check_shape(steps, &stack.current)?;
-    let at_start = copy.state.clone();
+    let at_start = copy.state().clone();
     let StackVersion { number, restores, .. } = stack.current;
     let [expires_at, earlier_expires_at] =
         [Some(&stack), at_start.stack_by_name(steps.name)].map(|stack| Some(stack?.expiry?.at));
@@ -252,22 +265,22 @@ pub(crate) fn trial(
             Ok(())
         }
     })?;
-    outcome.warnings.extend(canary::assign_roles(&copy.state, steps, &mut stack.deployment)?);
+    outcome.warnings.extend(canary::assign_roles(copy.state(), steps, &mut stack.deployment)?);
     let services = steps.services();
     let obsolete = stack.deployment.obsolete.clone();
-    let prune = |copy: &mut Forecast, before: Option<&ServiceSpec>| {
-        let old = obsolete.iter().filter_map(|id| live(&copy.state, *id));
-        let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(&copy.state, old, new)));
+    let prune = |copy: &mut dyn TrialStore, before: Option<&ServiceSpec>| {
+        let old = obsolete.iter().filter_map(|id| live(copy.state(), *id));
+        let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(copy.state(), old, new)));
         let actions = due.map(service::removal).collect();
         apply(copy, Ok(actions))
     };
-    let left_out = left_out(&copy.state, steps);
+    let left_out = left_out(copy.state(), steps);
     let mut seen = BTreeSet::new();
     each(steps, |item| {
         let Some(service) = item.service() else { return Ok(()) };
         prune(copy, Some(&service.spec))?;
         let name = &service.spec.name;
-        let before = copy.state.clone();
+        let before = copy.state().clone();
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
         let restart = is_restart_due(&stack, &before, name);
         let writes = canary::release(&before, steps, &stack, service, restart)?;
@@ -276,22 +289,22 @@ pub(crate) fn trial(
         warnings.extend(steps.review(&before, service));
         warnings.retain(|text| seen.insert(text.clone()));
         outcome.warnings.extend(warnings.iter().map(|text| placed(item, text)));
-        note_restarts(&mut stack, &services, name, &before, &copy.state);
+        note_restarts(&mut stack, &services, name, &before, copy.state());
         // A plan also lists the services that stay as they are.
-        if let Some(id) = copy.state.service_by_name(name).map(|service| service.id) {
-            copy.serving_min.entry(id).or_insert(u64::MAX);
+        if let Some(id) = copy.state().service_by_name(name).map(|service| service.id) {
+            copy.watch(id);
         }
         Ok(())
     })?;
     prune(copy, None)?;
     // Beside a canary, a service with data waits for the promotion.
     if stack.deployment.options.canary.is_none() {
-        outcome.warnings.extend(race_warnings(&services, &at_start, &copy.state));
+        outcome.warnings.extend(race_warnings(&services, &at_start, copy.state()));
     }
-    outcome.warnings.extend(passwords::warnings(&services, &at_start, &copy.state));
+    outcome.warnings.extend(passwords::warnings(&services, &at_start, copy.state()));
     outcome.binds = binds::needed(&at_start, &steps.items);
     // A router may use a middleware of a service that is released after its own.
-    outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state.translation()));
+    outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state().translation()));
     Ok(outcome)
 }
 
@@ -372,12 +385,12 @@ fn placed(item: &Item, text: &str) -> String {
     if item.place.is_empty() { text.to_owned() } else { format!("{}: {text}", item.place) }
 }
 
-fn apply(copy: &mut Forecast, decision: Decision) -> Result<(), Failure> {
+fn apply(copy: &mut dyn TrialStore, decision: Decision) -> Result<(), Failure> {
     copy.apply(decision?).map_err(|rejection| ProposeError::Rejected(rejection).into())
 }
 
 fn try_network(
-    copy: &mut Forecast,
+    copy: &mut dyn TrialStore,
     steps: &Steps<'_>,
     network: &StackNetwork,
     item: &Item,
@@ -385,8 +398,8 @@ fn try_network(
 ) -> Result<(), Failure> {
     let wanted = &network.spec;
     let name = &network.spec.name;
-    let actions = steps.network(&copy.state, network)?;
-    let Some(found) = copy.state.network_by_name(name) else {
+    let actions = steps.network(copy.state(), network)?;
+    let Some(found) = copy.state().network_by_name(name) else {
         outcome.changes.push(StackChange::NewNetwork(name.clone()));
         return apply(copy, Ok(actions));
     };
@@ -423,7 +436,7 @@ fn try_network(
 }
 
 fn try_secret(
-    copy: &mut Forecast,
+    copy: &mut dyn TrialStore,
     steps: &Steps<'_>,
     secret: &StackSecret,
     outcome: &mut Deployed,
@@ -432,22 +445,22 @@ fn try_secret(
     let name = secret.spec.name.clone();
     let revision =
         |state: &State| state.secret_by_name(kind, &name).map(|secret| secret.newest.number);
-    let before = revision(&copy.state);
-    let actions = steps.secret(&copy.state, secret)?;
+    let before = revision(copy.state());
+    let actions = steps.secret(copy.state(), secret)?;
     if secret.data == SecretData::Unknown && steps.is_rollback {
         outcome.warnings.push(format!(
             "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its present data"
         ));
     }
-    if let Some(stored) = copy.state.secret_by_name(kind, &name)
+    if let Some(stored) = copy.state().secret_by_name(kind, &name)
         && let SecretData::New(data) = &secret.data
         && *data != stored.newest.data
     {
-        if steps.keeps_for_backups(&copy.state, stored) {
+        if steps.keeps_for_backups(copy.state(), stored) {
             outcome
                 .warnings
                 .push(format!("{kind} `{name}` keeps its present data, because backups need it"));
-        } else if copy.state.changes_backup_password(stored, &data.0) {
+        } else if copy.state().changes_backup_password(stored, &data.0) {
             outcome.warnings.push(format!(
                 "{kind} `{name}` gets another password, but the repositories of the backups keep theirs: unless you \
                  have run `restic key add`, no backup can be made or restored until the old password is deployed again"
@@ -460,7 +473,7 @@ fn try_secret(
     apply(copy, Ok(actions))?;
     outcome.changes.push(match before {
         None => StackChange::NewSecret(kind, name),
-        _ if before == revision(&copy.state) => StackChange::NewLabels(kind, name),
+        _ if before == revision(copy.state()) => StackChange::NewLabels(kind, name),
         _ => StackChange::NewData(kind, name, secret.spec.on_change.clone()),
     });
     Ok(())

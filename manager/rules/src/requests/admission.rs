@@ -1,0 +1,52 @@
+//! Whether a request may be executed at all: by the role of its node, and by the feature level.
+
+use crate::{Failure, level_refusal};
+use shoal_model::codec::{self, CodecError};
+use shoal_model::control::ControlRequest;
+use shoal_model::level::FEATURE_LEVEL;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{NodeId, NodeRole};
+use shoal_store::{State, role_now};
+
+/// Checks that a manager has forwarded the request, and that its caller has the `needed` role. The
+/// leader `own` trusts itself.
+pub fn check_senders(
+    state: &State,
+    own: NodeId,
+    forwarder: NodeId,
+    (caller, needed): (NodeId, NodeRole),
+) -> Result<(), Failure> {
+    for (id, needed) in [(forwarder, NodeRole::Manager), (caller, needed)] {
+        let role = state.node(id).map(|node| role_now(node));
+        if id != own && role != Some(needed) && role != Some(NodeRole::Manager) {
+            let what = if needed == NodeRole::Manager { "manager" } else { "node" };
+            let message = format!("node `{id}` is not a {what} of this cluster");
+            return Err(Failure::new(ErrorCode::PermissionDenied, message));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses requests and settings that some node does not support. The leader may be that node, and could not read the request.
+pub fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> {
+    let agreed = state.feature_level();
+    if agreed.max(managers_level(state, request)) < request.feature_level() {
+        return Err(level_refusal(state, "this command", request.feature_level()));
+    }
+    if agreed < FEATURE_LEVEL
+        && let Err(CodecError::NeedsLevel { level }) = codec::encode_at(agreed, request)
+    {
+        return Err(level_refusal(state, "a setting", level));
+    }
+    Ok(())
+}
+
+/// A restore stores nothing new, so it needs only a leader that can read it. It must not wait for the upgrade of a
+/// node that is lost. For other requests this is zero.
+fn managers_level(state: &State, request: &ControlRequest) -> u32 {
+    if !matches!(request, ControlRequest::RestoreVolumes(_)) {
+        return 0;
+    }
+    let managers = state.nodes().filter(|node| node.manager.is_some() && !node.is_down());
+    managers.map(|node| shoal_model::level::of_node(node)).min().unwrap_or(0)
+}

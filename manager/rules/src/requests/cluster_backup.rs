@@ -1,0 +1,79 @@
+//! The policy of the backups of the cluster's own state, and asking for a backup or a check.
+
+use crate::{Failure, validate};
+use shoal_model::control::request::SetClusterBackup;
+use shoal_model::volume::checks::StateRehearsals;
+use shoal_model::volume::status::Backups;
+use shoal_model::{Cluster, OperationId, Timestamp};
+use shoal_store::State;
+
+/// Maximum bytes of a schedule's times.
+const SCHEDULE_BYTES_MAX: usize = 256;
+
+/// Checks the schedule and the periods of a new policy.
+pub fn check_policy(request: &SetClusterBackup) -> Result<(), Failure> {
+    let policy = request.0.as_deref();
+    if let Some(schedule) = policy.and_then(|policy| policy.schedule.as_ref()) {
+        let invalid = |why: String| Failure::invalid(format!("`Schedule`: {why}"));
+        if schedule.times.len() > SCHEDULE_BYTES_MAX {
+            return Err(invalid(format!("at most {SCHEDULE_BYTES_MAX} characters are allowed")));
+        }
+        schedule.check_times().map_err(|err| invalid(err.to_string()))?;
+    }
+    if let Some(policy) = policy {
+        validate::check_period("CheckEvery", policy.check_every)?;
+        validate::check_period("VerifyEvery", policy.verify_every)?;
+    }
+    Ok(())
+}
+
+/// Gives the cluster its new policy.
+pub fn set_policy(
+    state: &State,
+    cluster: &mut Cluster,
+    request: &SetClusterBackup,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let policy = request.0.as_deref().cloned();
+    let before = std::mem::replace(&mut cluster.backup_policy, policy.clone());
+    let own = policy.as_ref().map(|policy| &policy.repository);
+    own.map_or(Ok(()), |own| state.check_cluster_repository(own)).map_err(Failure::invalid)?;
+    // The records are about one repository.
+    if before.map(|it| it.repository.location).as_ref() != own.map(|it| &it.location) {
+        cluster.backups = Backups { handled_until: now, ..Backups::default() };
+        cluster.rehearsals = StateRehearsals::default();
+    }
+    Ok(())
+}
+
+/// Asks for a backup, unless an earlier attempt has.
+pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Result<(), Failure> {
+    if cluster.backup_policy.is_none() {
+        return Err(Failure::precondition(
+            "the cluster's state has no repository: name one with `shoal swarm backup --to URL`",
+        ));
+    }
+    let backups = &mut cluster.backups;
+    let ended = [
+        backups.last_success.as_ref().map(|last_success| last_success.id),
+        backups.last_failure.as_ref().map(|failure| failure.id),
+    ];
+    if backups.wanted != Some(id) && !ended.contains(&Some(id)) {
+        (backups.wanted, backups.handled_until) = (Some(id), now);
+    }
+    Ok(())
+}
+
+/// Asks for a check and a rehearsal, unless an earlier attempt has.
+pub fn want_check(cluster: &mut Cluster, id: OperationId) -> Result<(), Failure> {
+    if cluster.backups.last_success.is_none() {
+        return Err(Failure::precondition(
+            "the cluster's state has no backup to check: make one with `shoal swarm backup`",
+        ));
+    }
+    if !cluster.backups.checks.knows(id) {
+        cluster.backups.checks.wanted = Some(id);
+        cluster.rehearsals.wanted = Some(id);
+    }
+    Ok(())
+}

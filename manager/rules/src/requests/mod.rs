@@ -1,0 +1,32 @@
+//! What the requests of users do: from a view and a request to the writes, or to a refusal.
+//!
+//! Most modules have the name of the module in the manager's `control` that calls them. That one
+//! waits, asks other servers and proposes.
+//!
+//! An argument `repeated` says that an earlier attempt at the request may have taken effect, so
+//! that finding this effect is a success.
+
+pub mod admission;
+pub mod alert;
+pub mod audit;
+pub mod builds;
+pub mod certificate;
+pub mod cluster;
+pub mod cluster_backup;
+pub mod identity;
+pub mod images;
+pub mod login_provider;
+pub mod network;
+pub mod node;
+pub mod port;
+pub mod rebalance;
+pub mod secret;
+pub mod service;
+pub mod stack;
+pub mod stack_commit;
+pub mod steer;
+pub mod task;
+pub mod volume;
+pub mod volume_adoption;
+pub mod volume_data;
+pub mod volume_restore;

@@ -1,0 +1,137 @@
+//! Changing and removing nodes.
+
+use crate::task::orphan;
+use crate::{Failure, IdSource, quorum, validate};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::request::UpdateNode;
+use shoal_model::{Cluster, Node, NodeId, NodeRole, NodeState, Timestamp, Version};
+use shoal_store::State;
+use shoal_store::consensus::Member;
+
+/// Gives a node a new spec. `is_current` says whether the caller has read the spec of a version.
+pub fn update(
+    state: &State,
+    request: &UpdateNode,
+    repeated: bool,
+    is_current: &dyn Fn(Version) -> bool,
+    members: &[Member],
+    ids: &dyn IdSource,
+) -> Result<Vec<StoreAction>, Failure> {
+    let UpdateNode { id, ref spec, .. } = *request;
+    let stored = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+    if repeated && stored.spec == **spec {
+        return Ok(Vec::new());
+    }
+    if !is_current(stored.meta.version) {
+        return Err(Failure::out_of_date("node", &stored.display_name()));
+    }
+    validate::node(spec)?;
+    let demoted = stored.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker;
+    if demoted && let Some(reason) = quorum::loss(members, id, |id| state.node_name(id)) {
+        let name = stored.display_name();
+        return Err(Failure::precondition(format!("can't demote node `{name}`: {reason}")));
+    }
+    if demoted && wanted_managers(state) == 1 {
+        return Err(Failure::precondition(format!(
+            "can't demote node `{}`: no other node has the manager role; promote one first",
+            stored.display_name()
+        )));
+    }
+    let mut node = Node::clone(stored);
+    node.spec.clone_from(spec);
+    let noted = note_role(ids, state, stored, spec.role);
+    Ok(noted.into_iter().chain([StoreAction::Update(Object::Node(Box::new(node)))]).collect())
+}
+
+/// Refuses a demoted node that asks for its own removal.
+pub fn check_remover(state: &State, id: NodeId, caller: NodeId) -> Result<(), Failure> {
+    // The caller's manager stops at the end of its demotion, and could never pass the answer on.
+    let own = state.node(id).filter(|node| node.id == caller);
+    if let Some(own) = own.filter(|node| node.spec.role == NodeRole::Worker) {
+        let name = own.display_name();
+        return Err(Failure::precondition(format!(
+            "node `{name}` is demoted, and can't remove itself: run `shoal node rm {name}` on a manager"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that the node may be removed, and returns whether it may still run tasks.
+pub fn check_removal(node: &Node, force: bool) -> Result<bool, Failure> {
+    let name = node.display_name();
+    if node.spec.role == NodeRole::Manager {
+        return Err(Failure::precondition(format!(
+            "node `{name}` is a cluster manager and is a member of the raft cluster: demote it first \
+             (`shoal node demote {name}`)"
+        )));
+    }
+    let up = matches!(node.status.state, NodeState::Ready | NodeState::Unknown);
+    if up && !force {
+        return Err(Failure::precondition(format!(
+            "node `{name}` is {}, not down: have it leave first, or remove it with `--force`",
+            node.status.state.as_str()
+        )));
+    }
+    Ok(up)
+}
+
+/// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
+fn note_role(
+    ids: &dyn IdSource,
+    state: &State,
+    node: &Node,
+    role: NodeRole,
+) -> Option<StoreAction> {
+    let stored = state.cluster().filter(|_| node.spec.role != role)?;
+    let mut cluster = Cluster::clone(stored);
+    match role {
+        NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
+        NodeRole::Worker => {
+            cluster.note_demotion(node.id, node.display_name());
+            // The node could read the managers' join token, so the token is replaced. For a member of Raft, the role
+            // manager does this once the node has left Raft.
+            if node.manager.is_none() {
+                cluster.manager_secret.secret = ids.secret();
+            }
+        }
+    }
+    (cluster != **stored).then(|| StoreAction::Update(Object::Cluster(Box::new(cluster))))
+}
+
+/// Replaces the join tokens if the removed node was a manager.
+/// A former manager knows the join tokens, and could come back with them as a new node.
+pub fn revoke_tokens(ids: &dyn IdSource, state: &State, removed: NodeId) -> Option<StoreAction> {
+    let mut cluster = Cluster::clone(state.cluster()?);
+    cluster.former_managers.iter().find(|former| former.node_id == removed)?;
+    cluster.worker_secret.secret = ids.secret();
+    cluster.manager_secret.secret = ids.secret();
+    Some(StoreAction::Update(Object::Cluster(Box::new(cluster))))
+}
+
+/// Nodes that the user wants to be managers.
+fn wanted_managers(state: &State) -> usize {
+    state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count()
+}
+
+/// Gives up every task of a node whose fate will not be known: it is replaced, and its resources are freed.
+pub fn orphan_tasks(
+    state: &State,
+    node_id: NodeId,
+    now: Timestamp,
+    reason: &str,
+) -> Vec<StoreAction> {
+    let live = state.tasks_by_node(node_id).filter(|task| !task.status.state.is_terminal());
+    live.flat_map(|task| orphan(task, now, reason)).collect()
+}
+
+/// The node whose loss is to be planned.
+pub fn node_to_lose(state: &State, id: NodeId) -> Result<&Node, Failure> {
+    let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+    if node.is_down() {
+        let name = node.display_name();
+        return Err(Failure::precondition(format!(
+            "node `{name}` is down already: `shoal status` shows what that has cost"
+        )));
+    }
+    Ok(node)
+}

@@ -1,0 +1,82 @@
+//! Opening and closing the access port.
+
+use crate::{Failure, no_cluster, port};
+use shoal_model::access::port::{AccessPort, DEFAULT_PORT};
+use shoal_model::cluster::RootCa;
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::request::OpenAccessPort;
+use shoal_model::{Cluster, CredentialId};
+use shoal_store::State;
+
+/// Refuses a new root to a caller whose own login it would end.
+pub fn check_caller(
+    request: &OpenAccessPort,
+    credential: Option<CredentialId>,
+) -> Result<(), Failure> {
+    if request.retired_root.is_some() && credential.is_some() {
+        return Err(Failure::precondition(
+            "a new root ends all logins, also yours: run `shoal access open --new-root` on a \
+             manager, where you need none",
+        ));
+    }
+    Ok(())
+}
+
+/// Opens the port. `new_root` is called if it has no root, or the request retires that.
+pub fn opening(
+    state: &State,
+    request: &OpenAccessPort,
+    new_root: &dyn Fn() -> Result<RootCa, Failure>,
+) -> Result<Vec<StoreAction>, Failure> {
+    let cluster = cluster(state)?;
+    let next = opened(request, cluster, new_root)?;
+    port::check(state, &next)?;
+    // If a route has had the name, ingress nodes know the key of its certificate.
+    let new_name = next.name.as_ref().filter(|name| !state.is_port_name(name.as_str()));
+    let known = new_name.and_then(|name| state.certificate_by_name(name.as_str()));
+    let forget = known.map(|known| StoreAction::Remove {
+        key: ObjectKey::Certificate(known.id),
+        version: Some(known.meta.version),
+    });
+    Ok(forget.into_iter().chain(write(cluster, Some(next))).collect())
+}
+
+/// Closes the port, which keeps its settings.
+pub fn closing(state: &State) -> Result<Vec<StoreAction>, Failure> {
+    let cluster = cluster(state)?;
+    let closed = cluster.access_port.clone().map(|port| AccessPort { is_open: false, ..port });
+    Ok(write(cluster, closed).into_iter().collect())
+}
+
+fn cluster(state: &State) -> Result<&Cluster, Failure> {
+    Ok(state.cluster().ok_or_else(no_cluster)?)
+}
+
+/// The settings after the request. What it does not name stays.
+fn opened(
+    request: &OpenAccessPort,
+    cluster: &Cluster,
+    new_root: &dyn Fn() -> Result<RootCa, Failure>,
+) -> Result<AccessPort, Failure> {
+    let before = cluster.access_port.as_ref();
+    let kept = before.map(|port| &port.root);
+    let root =
+        match kept.filter(|root| Some(&root.certificate_der) != request.retired_root.as_ref()) {
+            Some(root) => root.clone(),
+            None => new_root()?,
+        };
+    let former_name = before.and_then(|port| port.name.clone()).filter(|_| !request.removes_name);
+    Ok(AccessPort {
+        is_open: true,
+        number: request.number.or(before.map(|port| port.number)).unwrap_or(DEFAULT_PORT),
+        name: request.name.clone().or(former_name),
+        root,
+    })
+}
+
+/// `None` if nothing changes.
+fn write(cluster: &Cluster, access_port: Option<AccessPort>) -> Option<StoreAction> {
+    (cluster.access_port != access_port).then(|| {
+        StoreAction::Update(Object::Cluster(Box::new(Cluster { access_port, ..cluster.clone() })))
+    })
+}

@@ -1,0 +1,69 @@
+//! Updating a service, and the warnings about a new spec.
+
+use crate::service::{live_service, pinned, previous_spec, try_out, update};
+use crate::volumes::review;
+use crate::{Failure, detours, guards, labels, validate};
+use shoal_model::command::StoreAction;
+use shoal_model::control::request::{ReviewService, UpdateService};
+use shoal_model::{Timestamp, Version};
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+/// Updates a service, rolls it back or starts a canary. `is_current` says whether the caller has
+/// read the spec of a version.
+pub fn change(
+    state: &State,
+    request: &UpdateService,
+    repeated: bool,
+    is_current: &dyn Fn(Version) -> bool,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let UpdateService { id, ref spec, rollback, canary, .. } = *request;
+    let stored = live_service(state, id)?;
+    let is_current = is_current(stored.meta.version);
+    let wanted = pinned(state, spec, Some(&stored.spec));
+    let has_effect = match rollback {
+        false => {
+            wanted == stored.spec
+                && canary.is_none_or(|_| canary == stored.canary().map(|canary| canary.percent))
+        }
+        true => {
+            !is_current
+                && stored
+                    .previous_spec
+                    .as_deref()
+                    .is_some_and(|old| pinned(state, spec, Some(old)) == *old)
+        }
+    };
+    if repeated && has_effect {
+        return Ok(Vec::new());
+    }
+    if !is_current {
+        return Err(Failure::out_of_date("service", &stored.spec.name));
+    }
+    match (rollback, canary) {
+        (false, None) => update(state, stored, wanted, false, now),
+        (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
+        (true, None) => update(state, stored, previous_spec(stored)?, true, now),
+        (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
+    }
+}
+
+/// What the user should know before the spec is written.
+pub fn warnings(state: &State, request: &ReviewService) -> Vec<String> {
+    // The request that follows reports what is wrong with the spec.
+    if validate::service(&request.spec, 0).is_err() {
+        return Vec::new();
+    }
+    let before = state.service_by_name(&request.spec.name).map(|service| &service.spec);
+    let spec = pinned(state, &request.spec, before);
+    let mut warnings = Vec::new();
+    if !request.rollback {
+        warnings.extend(guards::services::warnings(state, &request.spec, &BTreeSet::new()));
+    }
+    warnings.extend(review::warnings(state, &spec, request.rollback));
+    warnings.extend(detours::warnings(state, &spec));
+    warnings.extend(crate::rollback::withheld_data_warnings(state, &spec));
+    warnings.extend(labels::review(state, &spec));
+    warnings
+}

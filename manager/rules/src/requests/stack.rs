@@ -1,0 +1,186 @@
+//! Staging the parts of a stack, choosing among its versions, and steering its deployment.
+
+use crate::deployment::reversal;
+use crate::{Failure, access, preview};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::Deployed;
+use shoal_model::control::request::{DeployStack, StageStack};
+use shoal_model::object::StoreObject as _;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::stack::{
+    CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
+};
+use shoal_model::{DeploymentId, Meta, Timestamp};
+use shoal_store::State;
+use std::time::Duration;
+
+/// Parts that were never committed, and a stack whose objects are all gone, are deleted after this long.
+pub const EXPIRY: Duration = Duration::from_secs(600);
+
+/// Bounds on the parts of all stacks together that are not committed.
+const STAGED_BYTES_MAX: u64 = 2 * STACK_BYTES_MAX;
+const STAGED_PARTS_MAX: usize = 50_000;
+
+const NAME_BYTES_MAX: usize = 63;
+
+/// Stores one piece of a version. `is_confined` says that the caller is no admin.
+pub fn staging(
+    state: &State,
+    request: &StageStack,
+    is_confined: bool,
+) -> Result<Vec<StoreAction>, Failure> {
+    let StageStack { ref name, id, first, ref items } = *request;
+    if state.stack_part(id, first).is_some() {
+        return Ok(Vec::new());
+    }
+    let staged = state.stack_parts().filter(|part| state.version_of(part).is_none());
+    let sizes: Vec<_> = staged.map(|it| it.bytes).chain(items.iter().map(Item::bytes)).collect();
+    if sizes.len() > STAGED_PARTS_MAX || sizes.iter().sum::<u64>() > STAGED_BYTES_MAX {
+        let text = format!(
+            "too many large stacks are being sent: try again; abandoned ones expire after {} minutes",
+            EXPIRY.as_secs() / 60
+        );
+        return Err(Failure::new(ErrorCode::ResourceExhausted, text));
+    }
+    let mut actions = creations(name, id, first, items);
+    actions.extend(seal(is_confined, state, id, first)?);
+    Ok(actions)
+}
+
+/// Promotes the stack's canary.
+pub fn promotion(state: &State, name: &str, repeated: bool) -> Result<Vec<StoreAction>, Failure> {
+    let mut stack = find(state, name)?.clone();
+    if stack.undecided_canary().is_some() {
+        stack.deployment.canary_stage = CanaryStage::Promoting;
+        return Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))]);
+    }
+    if repeated && stack.deployment.reversal.is_none() {
+        return Ok(Vec::new());
+    }
+    Err(Failure::precondition(format!(
+        "stack `{name}` has no canary: `shoal stack history {name}` shows how its last deployment has ended"
+    )))
+}
+
+/// Takes the running deployment back.
+pub fn abort(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAction>, Failure> {
+    let mut stack = find(state, name)?.clone();
+    if stack.deployment.reversal.is_some() {
+        return Ok(Vec::new());
+    }
+    if !stack.current.state.is_running() {
+        return Err(Failure::precondition(format!(
+            "the deployment of stack `{name}` has ended: `shoal stack rollback {name}` returns to an earlier version"
+        )));
+    }
+    reversal::begin(&mut stack, None, now);
+    Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))])
+}
+
+/// Removes the record of a stack. Also returns the deployments whose parts can go then.
+pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId>) {
+    let stack = state.stack_by_name(name);
+    if let Some(preview) = stack.filter(|stack| stack.expiry.is_some()) {
+        return (Vec::from_iter(preview::begin_removal(preview, false)), Vec::new());
+    }
+    let removal = stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });
+    let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
+    (Vec::from_iter(removal), Vec::from_iter(ids))
+}
+
+/// The write that keeps a deployer from exchanging staged parts between the check of a version and its commit. Each of
+/// its entries that follows `staged` parts also writes the first of them, so of two such entries the later one is stale.
+pub fn seal(
+    is_confined: bool,
+    state: &State,
+    id: DeploymentId,
+    staged: u32,
+) -> Result<Option<StoreAction>, Failure> {
+    if !is_confined || staged == 0 {
+        return Ok(None);
+    }
+    let first = state.stack_part(id, 0).ok_or_else(expired)?;
+    Ok(Some(StoreAction::Update(Object::StackPart(Box::new(StackPart::clone(first))))))
+}
+
+/// All items of the version: those that were staged, and those of the request.
+pub fn all_items<'a>(state: &'a State, request: &'a DeployStack) -> Result<Vec<&'a Item>, Failure> {
+    let mut items: Vec<_> = state.parts_of(request.id).map(|part| &part.item).collect();
+    if u32::try_from(items.len()) != Ok(request.staged) {
+        return Err(expired());
+    }
+    items.extend(&request.items);
+    Ok(items)
+}
+
+fn expired() -> Failure {
+    Failure::precondition("pieces of the stack have expired: deploy again")
+}
+
+/// The answer to a repeated request whose first attempt has taken effect.
+pub fn committed(state: &State, name: &str, id: DeploymentId) -> Option<Deployed> {
+    let version =
+        state.stack_by_name(name)?.versions().find(|version| version.deployment_id == id)?;
+    Some(Deployed { number: version.number, restores: version.restores, ..Deployed::default() })
+}
+
+/// Stores each item as a part, numbered from `first`.
+pub fn creations(name: &str, id: DeploymentId, first: u32, items: &[Item]) -> Vec<StoreAction> {
+    let parts = (first..=u32::MAX).zip(items).map(|(index, item)| StackPart {
+        deployment_id: id,
+        index,
+        meta: Meta::default(),
+        stack: name.to_owned(),
+        bytes: item.bytes(),
+        item: item.clone(),
+    });
+    parts.map(|part| StoreAction::Create(Object::StackPart(Box::new(part)))).collect()
+}
+
+/// The stack of this name.
+pub fn find<'a>(state: &'a State, name: &str) -> Result<&'a Stack, Failure> {
+    state.stack_by_name(name).ok_or_else(|| access::no_versions(name))
+}
+
+/// The version with this number, if the stack still keeps it.
+pub fn numbered(stack: &Stack, number: u64) -> Result<&StackVersion, Failure> {
+    stack.versions().find(|version| version.number == number).ok_or_else(|| {
+        let name = &stack.name;
+        let text = format!(
+            "stack `{name}` has no version {number}: `shoal stack history {name}` lists those it keeps"
+        );
+        Failure::new(ErrorCode::NotFound, text)
+    })
+}
+
+/// The earlier versions, without the record of an earlier deployment of the current one.
+pub fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> {
+    stack.earlier.iter().filter(move |version| version.number != stack.current.number)
+}
+
+/// The newest earlier version that completed, or else the newest that has not failed.
+pub fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
+    let completed = earlier(stack).rfind(|version| version.state == DeploymentState::Completed);
+    let unfailed = || earlier(stack).rfind(|version| version.state != DeploymentState::Failed);
+    completed.or_else(unfailed).ok_or_else(|| {
+        let name = &stack.name;
+        Failure::precondition(match earlier(stack).next() {
+            None => format!("stack `{name}` has no earlier version"),
+            Some(_) => {
+                format!("all earlier versions of stack `{name}` have failed: name one with `--to`")
+            }
+        })
+    })
+}
+
+/// Checks the name of a stack.
+pub fn check_name(name: &str) -> Result<(), Failure> {
+    let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'));
+    if is_valid && name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "invalid stack name: use at most {NAME_BYTES_MAX} letters, digits, `-` and `_`"
+    )))
+}

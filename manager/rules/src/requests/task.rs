@@ -1,0 +1,19 @@
+//! Ending a one-off task.
+
+use crate::{Failure, one_off};
+use shoal_model::TaskId;
+use shoal_model::access::Access;
+use shoal_model::command::StoreAction;
+use shoal_store::State;
+
+/// Ends a one-off task. One that the caller does not see counts as ended.
+pub fn one_off_removal(
+    state: &State,
+    id: TaskId,
+    access: &Access,
+) -> Result<Vec<StoreAction>, Failure> {
+    match state.task(id).filter(|task| access.sees(task.stack())) {
+        Some(task) if task.one_off.is_none() => Err(Failure::not_found("one-off task", id)),
+        task => Ok(Vec::from_iter(task.and_then(|task| one_off::end(task)))),
+    }
+}
