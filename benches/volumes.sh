@@ -29,7 +29,7 @@ inside() { "$program" playground exec "$@"; }
 # shellcheck source=../tests/it/harness/checks.sh
 . "$repository/tests/it/harness/checks.sh"
 soon_seconds=120 soon_pause=0.05
-is() { [ "$("${@:2}")" = "$1" ]; }
+is_compares=text
 scaled() { echo $((($1 * percent + 99) / 100)); }
 now_ms() { date +%s%3N; }
 median() { sort -n | awk '{ all[NR] = $1 } END { print all[int((NR + 1) / 2)] }'; }
@@ -37,7 +37,7 @@ row() { echo "| $1 | $2 | $3 |" >&3; }
 
 volume() { shoal volume inspect --cluster -f "$2" "$1"; }
 holder() { volume "$1" '{{.Node}}'; }
-other() { if is worker1 holder "$1"; then echo worker2; else echo worker1; fi; }
+other() { if [ "$(holder "$1")" = worker1 ]; then echo worker2; else echo worker1; fi; }
 data_dir() { echo "$SHOAL_PLAYGROUND"/hosts/"$(holder "$1")"/data/volumes/"$1"/_data; }
 # Returns once the old data is gone, so that its removal disturbs no later figure.
 move() { shoal volume move "$1" "$(other "$1")"; soon is '' volume "$1" '{{range .Former}}old{{end}}'; }

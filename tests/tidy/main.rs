@@ -8,6 +8,7 @@ mod imports;
 mod lanes;
 mod layers;
 mod promises;
+mod scripts;
 mod traits;
 
 use serde_json::Value;

@@ -40,13 +40,7 @@ const COMPOSE_FILE: &str = r#"services:
 "#;
 /// Gets the socket, the folder and the number of the release. The port is the host's own: Swarm's mesh needs IPVS in the kernel.
 /// The client is the one that comes with Debian's `dockerd`, because a newer one needs a plugin for BuildKit.
-const SWARM_RELEASE: &str = r#"export DOCKER_HOST="unix://$0" DOCKER_BUILDKIT=1 PATH=/usr/bin:$PATH
-    image=$(docker build -q "$1")
-    if [ "$2" = 0 ]; then
-        docker service create -q --no-resolve-image --name web -p mode=host,published=80,target=80 "$image"
-    else
-        docker service update -q --no-resolve-image --image "$image" web
-    fi"#;
+const SWARM_RELEASE: &str = include_str!("swarm_release.sh");
 
 /// What the visitor has seen of one release.
 #[derive(Default)]

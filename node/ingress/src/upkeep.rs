@@ -137,17 +137,7 @@ mod tests {
 
     /// A proxy is run as `BINARY proxy` in its root, so with a shell as the binary it is this script. It dies of the
     /// state `x`, refuses `r`, and answers with its state and its process id.
-    const SCRIPT: &str = r#"
-        while header=$(dd bs=1 count=5 status=none | od -An -tu1) && [ -n "$header" ]; do
-            set -- $header
-            if [ $5 = 1 ]; then
-                new=$(dd bs=1 count=1 status=none)
-                [ $new = x ] && exit 1
-                [ $new = r ] && printf '\0\0\0\0\201' >&0 && continue
-                state=$new
-            fi
-            printf '\11\0\0\0\200%s%8d' $state $$ >&0
-        done"#;
+    const SCRIPT: &str = include_str!("stand_in_proxy.sh");
 
     #[tokio::test]
     async fn a_fatal_state_leaves_the_last_good_one_serving() {

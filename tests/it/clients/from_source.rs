@@ -7,14 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// Writes its arguments to its log. `build` makes a program that names its target, unless there is a file `broken`.
-const CARGO: &str = r#"#!/bin/sh
-echo "$*" >>"$HOME/cargo.log"
-[ "$1" = build ] || exit 0
-[ ! -e "$HOME/broken" ] || exit 1
-while [ "$1" != --target ]; do shift; done
-mkdir -p "$HOME/target/$2/$4"
-printf '#!/bin/sh\necho %s\n' "$2" >"$HOME/target/$2/$4/shoal"
-"#;
+const CARGO: &str = include_str!("stand_in_cargo.sh");
 
 /// A home folder with xtask in its target directory, and a `PATH` without Node.js.
 struct Computer(tempfile::TempDir);

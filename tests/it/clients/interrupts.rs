@@ -1,7 +1,7 @@
 //! Commands that the user breaks off.
 
 use crate::harness::{
-    SOON, TestCluster, eventually, shoal_program, with_cluster, with_hosts, within,
+    SOON, TestCluster, eventually, script, shoal_program, with_cluster, with_hosts, within,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -177,23 +177,7 @@ fn root_playground_down_removes_what_a_killed_demo_left() {
 
 #[test]
 fn root_playground_down_removes_read_only_snapshots_on_btrfs() {
-    let script = r#"
-        truncate -s 2g disk
-        mkfs.btrfs -q disk
-        mkdir top
-        mount -o loop disk top
-        export SHOAL_PLAYGROUND=$PWD/top/pg
-        "$0" playground up --managers 1 --workers 0
-        trap '"$0" playground down' EXIT
-        btrfs subvolume create top/pg/volume
-        touch top/pg/volume/file
-        btrfs subvolume snapshot -r top/pg/volume top/pg/snapshot
-        mkdir top/pg/copy
-        btrfs send top/pg/snapshot | btrfs receive top/pg/copy
-        trap - EXIT
-        "$0" playground down
-        test ! -e top/pg
-    "#;
+    let script = script!("interrupts.sh", "down_on_btrfs");
     let dir = tempfile::tempdir().unwrap();
     let mut shell = std::process::Command::new("unshare");
     shell.args(["--mount", "sh", "-ec", script]).arg(shoal_program()).current_dir(&dir);

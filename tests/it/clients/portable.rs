@@ -1,6 +1,6 @@
 //! The client alone, which is the `shoal` of a Mac, against a real daemon.
 
-use crate::harness::{CHECKS, TestCluster, portable_program, with_cluster};
+use crate::harness::{CHECKS, TestCluster, portable_program, script, with_cluster};
 use std::process::{Command, Output};
 
 /// Runs the client as a new user would, without a context.
@@ -42,24 +42,7 @@ async fn play(test: &TestCluster, script: &str) {
     test.docker_script(&format!("{CHECKS}{shoal}\n{script}")).await;
 }
 
-const BUILD_COPY_AND_DEPLOY: &str = r#"
-mkdir -p app/src app/private; cd app
-echo one >src/page; echo key >private/key; echo kept >private/kept; ln -s /etc/passwd src/link
-printf 'private\n!private/kept\n' >.dockerignore
-printf 'FROM busybox\nCOPY . /app\n' >Dockerfile
-shoal build --tag app .
-test "$(shoal run --rm app sh -c 'cat /app/src/page; busybox readlink /app/src/link; ls /app/private' | xargs)" = 'one /etc/passwd kept'
-
-shoal run --detach --name box --stop-signal SIGKILL busybox sleep 1000
-shoal cp src box:/copy; shoal cp src/link box:/link; shoal cp src/. box:/content
-test "$(shoal exec box sh -c 'cat /copy/page /content/page; busybox readlink /link' | xargs)" = 'one one /etc/passwd'
-shoal cp box:/copy ../back; diff --recursive --no-dereference src ../back
-shoal exec --tty box busybox tty | grep /dev/pts
-
-echo 'services: {web: {build: ., command: [sleep, "1000"], stop_signal: SIGKILL}}' >compose.yaml
-shoal deploy
-shoal doctor | grep 'run `shoal doctor` there'
-"#;
+const BUILD_COPY_AND_DEPLOY: &str = script!("portable.sh", "build_copy_and_deploy");
 
 #[test]
 fn root_the_client_alone_builds_copies_and_deploys_without_proc() {

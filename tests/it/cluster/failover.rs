@@ -188,7 +188,7 @@ mod ci {
             test.fence_quickly().await;
             let line = format!(
                 "svc create --name db --mode global --constraint node.role==worker \
-             --on-partition stop {SLEEP}"
+                 --on-partition stop {SLEEP}"
             );
             test.shoal("manager1", &line).await;
             test.wait_running("manager1", "db", 2).await;

@@ -1,7 +1,7 @@
 //! Joining, leaving, promotion and demotion.
 
 use crate::harness::story::play;
-use crate::harness::{TestCluster, eventually, inside, with_cluster, with_hosts};
+use crate::harness::{TestCluster, eventually, inside, script, with_cluster, with_hosts};
 
 #[test]
 fn root_wrong_and_used_up_tokens_are_refused() {
@@ -255,15 +255,5 @@ fn root_failed_join_is_repeated_with_the_same_token_by_the_same_node() {
 
 #[test]
 fn root_a_client_that_watches_does_not_keep_the_port_of_a_cluster_that_was_left() {
-    crate::containers::flags::play(
-        r#"
-        post /swarm/init '{"ForceNewCluster":true,"AdvertiseAddr":"127.0.0.1:2377","DataPathAddr":"127.0.0.1"}'
-        post /swarm/init '{"ForceNewCluster":true}'
-        is '{"UnlockKey":""}' curl -s --unix-socket $socket http://x/swarm/unlockkey
-        curl -gsv -m 60 --unix-socket $socket 'http://x/events?filters={"type":["service"]}' >head 2>&1 &
-        timeout 30 sh -c 'until grep -qs "200 OK" head; do sleep 0.02; done'
-        shoal leave --force
-        shoal init
-    "#,
-    );
+    crate::harness::on_host::play(script!("membership.sh", "leave_while_watched"));
 }

@@ -96,7 +96,7 @@ mod ci {
             test.shoal("manager1", "network create -d overlay shop").await;
             let create = "svc create -d --no-resolve-image --network shop";
             let db = "--name db -p 5400:5432 -e POSTGRES_PASSWORD=secret \
-                  --mount type=volume,source=data,target=/data example/postgres";
+                      --mount type=volume,source=data,target=/data example/postgres";
             test.shoal("manager1", &format!("{create} {ON_WORKER} {db}")).await;
             let address = test.cluster().host("worker2").unwrap().address;
             let writer = format!(
@@ -177,7 +177,7 @@ mod ci {
         with_cluster(1, 1, async |test| {
             test.shoal_script(
                 "echo tuned | shoal config create conf -; echo hidden | shoal secret create key -
-            shoal network create -d overlay shop",
+                shoal network create -d overlay shop",
             )
             .await;
             for (name, flags) in [
@@ -230,7 +230,7 @@ mod ci {
     fn root_the_costs_of_fencing_are_told_once() {
         with_cluster(1, 0, async |test| {
             let create = "service create -d --no-resolve-image --name solo -l shoal.on-partition=stop \
-                      --update-order start-first --replicas 0 busybox";
+                          --update-order start-first --replicas 0 busybox";
             let (_, _, output) =
                 test.try_docker("manager1", &Vec::from_iter(create.split_whitespace())).await;
             for words in ["stopped after 10s", "lose their quorum", "updated stop-first"] {

@@ -1,25 +1,14 @@
 //! `docker cp` sees the files that the container sees, and never the host's.
 
 use crate::harness::socket::{connect, request, status};
-use crate::harness::{eventually, with_hosts};
+use crate::harness::{eventually, script, with_hosts};
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 
 #[test]
 fn root_cp_reaches_the_mounts_of_a_stopped_container() {
     with_hosts(1, 0, &[], async |test| {
-        let script = "
-            mkdir -p data/inner host; echo one >data/a; echo two >data/inner/b; echo three >c; echo conf >conf
-            docker create --name box -v vol:/data -v $PWD/host:/data/inner -v $PWD/conf:/new/conf \
-                busybox cat /data/a /data/inner/b /data/c >/dev/null
-            docker cp box:/new - | tar xO
-            docker cp data box:/
-            ln -s /data link; docker cp link box:/tmp
-            tar c --transform s,^,link/, c | docker cp - box:/tmp
-            docker start -a box
-            cat host/b
-            docker cp box:/tmp/link/inner/b - | tar xO
-            docker cp box:/etc/hosts - | tar xO | grep -c ^127.0.0.1";
+        let script = script!("copies.sh", "mounts_of_a_stopped_container");
         assert_eq!(test.docker_script(script).await, "conf\none\ntwo\nthree\ntwo\ntwo\n1\n");
         let host = test.cluster().host("manager1").unwrap();
         let mounts = host.run(["cat", "/proc/self/mountinfo"]).await.unwrap();
@@ -49,14 +38,7 @@ fn root_cp_writes_only_where_the_container_could() {
 #[test]
 fn root_cp_keeps_the_links_of_an_image_inside() {
     with_hosts(1, 0, &[], async |test| {
-        let script = "
-            mkdir image host data up; echo x >data/file; echo y >up/file
-            ln -s $PWD/host/a image/data; ln -s ../../../../../../../../..$PWD/host/b image/up
-            tar c -C image . | docker import - hostile >/dev/null
-            docker create --name box -v one:/data -v two:/up hostile none >/dev/null
-            tar c data/file up/file | docker cp - box:/
-            docker run --rm -v one:/one -v two:/two busybox cat /one/file /two/file
-            ls host";
+        let script = script!("copies.sh", "links_of_an_image");
         assert_eq!(test.docker_script(script).await, "x\ny\n");
     });
 }

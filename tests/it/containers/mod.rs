@@ -1,7 +1,7 @@
 //! Single containers: their flags, limits, files, logs and terminals.
 
 mod copies;
-pub(crate) mod flags;
+mod flags;
 mod limits;
 mod log_drivers;
 mod recreate;

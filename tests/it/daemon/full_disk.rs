@@ -1,8 +1,8 @@
 //! Hosts whose data root is on a small file system that becomes full.
 
-use crate::containers::flags::on_host;
+use crate::harness::on_host::on_host;
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
-use crate::harness::{TestCluster, eventually, with_cluster, with_hosts, within};
+use crate::harness::{TestCluster, eventually, script, with_cluster, with_hosts, within};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -267,7 +267,7 @@ mod ci {
             on_host(test, "idle box; shoal exec box touch /new; shoal commit box spare").await;
             fill(&inside(test, "manager1", ""), 0);
             fill_rest(test, "manager1");
-            let script = "fails space shoal commit box; shoal exec box true; shoal rmi spare";
+            let script = "refused space shoal commit box; shoal exec box true; shoal rmi spare";
             on_host(test, script).await;
         });
     }
@@ -277,10 +277,10 @@ mod ci {
         with_hosts(1, 0, &[], async |test| {
             on_small_disk(test, "manager1", 64 << 20).await;
             let before = r#"
-            mkdir app; printf 'FROM busybox\nRUN --mount=type=cache,target=/c echo x >/c/x' >app/Dockerfile
-            shoal build -q -t app app; shoal run --name old -v kept:/v app true
-            has exec.cachemount shoal system df -v
-        "#;
+                mkdir app; printf 'FROM busybox\nRUN --mount=type=cache,target=/c echo x >/c/x' >app/Dockerfile
+                shoal build -q -t app app; shoal run --name old -v kept:/v app true
+                has exec.cachemount shoal system df -v
+            "#;
             on_host(test, before).await;
             let root = inside(test, "manager1", "");
             for number in 0..nix::sys::statvfs::statvfs(&root).unwrap().files_free() - 100 {
@@ -292,9 +292,9 @@ mod ci {
             })
             .await;
             let after = r#"
-            has 'shoal_disk_low 1' curl -s --unix-socket $socket http://x/metrics
-            shoal inspect old app; shoal volume inspect kept
-        "#;
+                has 'shoal_disk_low 1' curl -s --unix-socket $socket http://x/metrics
+                shoal inspect old app; shoal volume inspect kept
+            "#;
             on_host(test, after).await;
         });
     }
@@ -306,19 +306,10 @@ mod ci {
             test.wait_ready(1).await;
             let host = test.cluster().host("manager1").unwrap();
             let script = format!(
-                r#"
-            metric() {{ curl -s --unix-socket $socket http://x/metrics | grep "^shoal_raft_$1"; }}
-            trap 'fsfreeze -u {data} || true' EXIT
-            fsfreeze -f {data}
-            shoal network create -d overlay stalled &
-            soon grep 'slow fsync.*stalled' {log}
-            metric 'slow_fsyncs_total [1-9]'; metric 'fsync_stalled_seconds .*[1-9]'
-            fsfreeze -u {data}
-            soon grep 'slow fsync.*longest_ms' {log}
-            soon metric 'fsync_stalled_seconds 0.0$'; metric 'slow_fsyncs_total [1-9]'
-            "#,
+                "data={data} log={log}{steps}",
                 data = host.dir.join("data").display(),
                 log = host.log_path().display(),
+                steps = script!("full_disk.sh", "stalled_disk")
             );
             on_host(test, &script).await;
         });

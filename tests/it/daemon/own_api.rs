@@ -2,24 +2,13 @@
 
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::harness::socket::{request, request_at};
-use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
+use crate::harness::{TestCluster, eventually, script, with_cluster, with_hosts};
 use serde_json::Value;
 use shoal_wire::v1::watch::{Kind, WatchLine};
 use shoal_wire::v1::{Error, ErrorCode};
 use std::collections::BTreeSet;
 
-/// Something for each route to answer about.
-const OBJECTS: &str = r#"
-    echo a | docker secret create web -; echo a | docker config create web -
-    docker network create -d overlay net
-    shoal svc create --name web --stop-signal KILL --network net --mount type=volume,src=data,dst=/data \
-        --label com.docker.stack.namespace=site busybox sh -c 'echo up; exec sleep 600'
-    has_logged() { shoal svc logs web | grep up; }; soon has_logged
-    shoal svc update -d --label-add a=b --route-add web.test:80 web
-    soon shoal cert root
-    shoal svc create -d --name stuck --constraint node.hostname==none busybox true
-    shoal svc create -d --name job --schedule @yearly busybox true
-"#;
+const OBJECTS: &str = script!("own_api.sh", "make_objects");
 const ONE_OFF: &str = r#"{"Args":["true"]}"#;
 
 #[test]

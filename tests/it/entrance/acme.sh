@@ -3,10 +3,9 @@
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/providers.sh"
 
-started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal cert ls; tail -n 20 pebble.log; } >&2; kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 outside() { nsenter --net="$NETNS/worker1" "$@"; }
-background() { nsenter --net="$NETNS/worker1" "${@:2}" >>"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
+background_in=(nsenter --net="$NETNS/worker1")
 ask() { outside curl -fsS --noproxy '*' -m 10 "$@"; }
 get() { ask --cacert root.pem --connect-to ::127.0.0.1: "https://$1" "${@:2}"; }
 serial() { cert "$1" '{{.Issued.Serial}}'; }

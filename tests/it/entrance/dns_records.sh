@@ -4,11 +4,10 @@
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/providers.sh"
 
-started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal ingress ls; shoal ingress dns ls; tail -n 15 ./*.log; } >&2
   kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 outside() { nsenter --net="$NETNS/worker1" "$@"; }
-background() { nsenter --net="$NETNS/worker1" "${@:2}" >>"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
+background_in=(nsenter --net="$NETNS/worker1")
 address() { docker node inspect -f '{{.Status.Addr}}' "$1"; }
 route() { local name; for name; do shoal svc update -d --route-add "$name:8080" shop; done; }
 listed() { shoal ingress dns ls --format "{{if eq .Name \"$1\"}}{{.State}}{{end}}"; }

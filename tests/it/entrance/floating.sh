@@ -3,7 +3,6 @@
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/providers.sh"
 
-started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal ingress ls; shoal ingress floating ls; } >&2; kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 managers='manager1 manager2 manager3'
 address=10.99.0.100
@@ -11,7 +10,7 @@ address6=fd99::100
 
 net() { nsenter --net="$NETNS/$1" "${@:2}" 8>&- 9<&-; }
 outside() { net worker1 "$@"; }
-background() { nsenter --net="$NETNS/worker1" "${@:2}" >>"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
+background_in=(nsenter --net="$NETNS/worker1")
 visit() { outside curl -fsS --noproxy '*' -m 10 -H 'Host: web.test' "${@:2}" "http://$1"; }
 floating() { shoal ingress floating ls --format "{{.Address}} {{.$2}}" | sed -n "s/^$1 //p"; }
 holder() { floating "${1:-$address}" Node; }

@@ -2,11 +2,10 @@
 # Which ingress nodes are in service, as a visitor on worker1 sees it. The arguments name the parts to play.
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/providers.sh"
-started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || shoal ingress ls >&2; kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 
 outside() { nsenter --net="$NETNS/worker1" "$@"; }
-background() { nsenter --net="$NETNS/worker1" "${@:2}" >>"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
+background_in=(nsenter --net="$NETNS/worker1")
 declare -A address
 for node in $(docker node ls --format '{{.Hostname}}'); do address[$node]=$(docker node inspect -f '{{.Status.Addr}}' "$node"); done
 READY=/.well-known/shoal/ready

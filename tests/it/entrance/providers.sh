@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The providers of DNS for a story: Knot on port 5353, and the stand-ins of provider_api.py, which write to it.
 # The story defines `outside COMMAND…`, which runs a command in the network of the host that has these servers, and
-# `background LOG COMMAND…`, which starts one there and ends it with the story.
+# sets `background_in` to the same network.
 
 # `name_server ZONE…` starts Knot. A file `ZONE.zone` may hold first records. The secret `tsig` gets the key `shoal`.
 name_server() {

@@ -23,6 +23,50 @@ soon() {
     return 1
 }
 
+# `fail TEXT` prints the text and fails. `abort TEXT` ends the shell, even where `set -e` is off.
+fail() { printf '%s\n' "$*" >&2; return 1; }
+abort() { fail "FAILED: $*" || exit 1; }
+
+# A prelude may make the checks below stricter. `on_wrong` is `fail` or `abort`. `is_compares` is
+# `words`, `words_and_errors`, which includes standard error, or `text`, in which spaces count too.
+on_wrong=fail
+is_compares=words
+
+# `wrong EXPECTED COMMAND…` reports a failed check. Each check leaves its command's output in `got`.
+wrong() {
+    local check_text="$1"; shift
+    "$on_wrong" "$*: expected '$check_text', got: $got"
+}
+got_has() { case $got in *"$1"*) ;; *) return 1 ;; esac; }
+
+# `is TEXT COMMAND…`: the command succeeds, and prints exactly this.
+is() {
+    local check_text="$1"; shift
+    case $is_compares in
+        words) got=$("$@") && [ "$(one_line "$got")" = "$check_text" ] ;;
+        words_and_errors) got=$("$@" 2>&1) && [ "$(one_line "$got")" = "$check_text" ] ;;
+        *) got=$("$@") && [ "$got" = "$check_text" ] ;;
+    esac || wrong "$check_text" "$@"
+}
+
+# `has TEXT COMMAND…`: the command succeeds, and the text is in its output or its errors.
+has() {
+    local check_text="$1"; shift
+    { got=$("$@" 2>&1) && got_has "$check_text"; } || wrong "$check_text" "$@"
+}
+
+# `lacks TEXT COMMAND…`: the command succeeds, and the text is in neither.
+lacks() {
+    local check_text="$1"; shift
+    { got=$("$@" 2>&1) && ! got_has "$check_text"; } || wrong "no $check_text" "$@"
+}
+
+# `refused TEXT COMMAND…`: the command fails, and the text is in its output or its errors.
+refused() {
+    local check_text="$1"; shift
+    { ! got=$("$@" 2>&1) && got_has "$check_text"; } || wrong "$check_text" "$@"
+}
+
 # `no_match ARGUMENT…` succeeds if grep has read all of its files and found nothing. `! grep` would also pass if a file
 # is missing. It tries again after an error, because a running daemon can replace a file during the search.
 no_match() {

@@ -17,7 +17,7 @@ pub(crate) async fn play_on(test: &TestCluster, script: &str) {
     let status = command.stdin(std::process::Stdio::null()).status().await.unwrap();
     let tail = |name| {
         let text = std::fs::read_to_string(test.dir().join(name)).unwrap_or_default();
-        text[text.ceil_char_boundary(text.len().saturating_sub(2000))..].to_owned()
+        text[text.ceil_char_boundary(text.len().saturating_sub(8000))..].to_owned()
     };
     assert!(status.success(), "{}\n--- its daemon\n{}", tail("output"), tail("daemon.log"));
 }

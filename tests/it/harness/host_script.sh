@@ -15,10 +15,8 @@ unset DOCKER_HOST DOCKER_TLS_VERIFY {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY
 export PATH=$PWD/bin:$PATH:/usr/sbin DOCKER_CONFIG=$PWD/client
 cgroup=$3
 
-# is TEXT COMMAND…: the command prints exactly this.
-is() { local seen; seen=$("${@:2}") && [ "$seen" = "$1" ] || { echo "${*:2}: '${seen:0:500}' is not '${1:0:500}'"; false; }; }
-# refused TEXT COMMAND…: the command fails with these words.
-refused() { local seen; ! seen=$("${@:2}" 2>&1) && [[ $seen = *"$1"* ]] || { echo "${*:2}: $seen"; false; }; }
+# shellcheck disable=SC2034 # checks.sh reads it.
+is_compares=text
 # shellcheck disable=SC2034 # `soon` reads it.
 soon_pause=0.05
 attempt() { "$@" >last 2>&1; }

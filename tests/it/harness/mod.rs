@@ -4,6 +4,7 @@ pub(crate) mod busybox;
 pub(crate) mod flow;
 pub(crate) mod host_script;
 pub(crate) mod netcheck;
+pub(crate) mod on_host;
 pub(crate) mod registry;
 pub(crate) mod socket;
 pub(crate) mod spaces;
@@ -19,6 +20,19 @@ use std::time::{Duration, Instant};
 
 /// The shell functions that all scripts share, such as `soon` and `no_match`.
 pub(crate) const CHECKS: &str = include_str!("checks.sh");
+
+/// The shell code that calls a function of a script, with the shell's arguments. The script is in
+/// the folder of the calling file: `script!("copies.sh", "links_of_an_image")`.
+macro_rules! script {
+    ($file:literal, $function:literal) => {
+        concat!(
+            concat!("\nrust_file='", env!("CARGO_MANIFEST_DIR"), "/../", file!(), "'\n"),
+            concat!(". \"${rust_file%/*}/", $file, "\"\n"),
+            concat!($function, " \"$@\"\n"),
+        )
+    };
+}
+pub(crate) use script;
 
 /// Longest time for anything in a test to come about.
 pub(crate) const SOON: Duration = Duration::from_secs(30);

@@ -15,7 +15,6 @@ plugin() {
     mkdir -p "$DOCKER_CONFIG/cli-plugins"
     ln -sf "$2" "$DOCKER_CONFIG/cli-plugins/docker-$1"
 }
-fail() { echo "$*" >&2; return 1; }
 
 # prints PATTERN COMMAND…: the command succeeds, and its whole output matches.
 prints() {
@@ -24,8 +23,8 @@ prints() {
     said=$("${@:2}") && [[ $said == $1 ]] || fail "${*:2}: expected '$1', got '$said'"
 }
 
-# refused WORDS COMMAND…
-refused() {
+# refused_like PATTERN COMMAND…: the command fails, and a part of its output matches.
+refused_like() {
     local said
     ! said=$("${@:2}" 2>&1) && [[ $said == *$1* ]] || fail "${*:2}: expected the error '$1', got '$said'"
 }

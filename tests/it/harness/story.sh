@@ -2,6 +2,7 @@
 # What all stories share. They run in an empty folder, with `docker` and `shoal` talking to manager1.
 set -eE
 . "${BASH_SOURCE%/*}/checks.sh"
+. "${BASH_SOURCE%/*}/background.sh"
 # Standard output and input belong to `host`.
 exec 8>&1 9<&0 >/dev/null </dev/null
 trap 'echo "${BASH_SOURCE##*/}:$LINENO: $BASH_COMMAND" >&2' ERR
@@ -25,13 +26,6 @@ on() { (use "$1"; "${@:2}"); }
 everywhere() { local node; for node in $nodes; do on "$node" "$@" || return; done; }
 use manager1
 
-# `is TEXT COMMAND…`: it prints exactly these words. `has`, `refused`: it succeeds or fails, and prints the text.
-# `lacks`: it succeeds, and does not print the text.
-wrong() { echo "${*:2}: expected '$1', got: $got" >&2; false; }
-is() { local got; got=$("${@:2}") && [ "$(one_line "$got")" = "$1" ] || wrong "$@"; }
-has() { local got; got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || wrong "$@"; }
-refused() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || wrong "$@"; }
-lacks() { local got; got=$("${@:2}" 2>&1) && [[ $got != *"$1"* ]] || wrong "no $1" "${@:2}"; }
 # Both fail if their command does, so that a failure is never taken for empty output.
 sorted() { (set -o pipefail; "$@" | sort); }
 lines() { (set -o pipefail; "$@" | wc -l); }

@@ -447,7 +447,7 @@ mod ci {
             let (fetcher, other) = fetch_slowly(test, &registry).await;
             // It goes on talking to the leader and to the other node.
             let rule = "add table ip stall; add chain ip stall in { type filter hook input priority 0; }; \
-                    add rule ip stall in tcp sport 5000 drop";
+                        add rule ip stall in tcp sport 5000 drop";
             test.cluster().host(fetcher).unwrap().run(["nft", rule]).await.unwrap();
             has_copy(test, other, &format!("{REGISTRY}/slow"), 1).await;
             has_copy(test, fetcher, &format!("{REGISTRY}/slow"), 1).await;

@@ -4,15 +4,14 @@
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/../harness/failing_site.sh"
 
-started=()
-trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal status; shoal alert ls; tail -n 40 *.alerts server.err; } >&2
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal status; shoal alert ls; tail -n 40 *.alerts ./*.log; } >&2
     kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 beside=$NETNS/$1
-background() { nsenter --net="$beside" "$@" >>server.err 2>&1 8>&- 9<&- & started+=($!); }
+background_in=(nsenter --net="$beside")
 ask() { nsenter --net="$beside" curl -fsS --noproxy '*' -m 10 "$@"; }
 address=$(docker node inspect -f '{{.Status.Addr}}' "$1")
 server=$address:9000
-background python3 "${0%/*}/../harness/alert_receiver.py"
+background server python3 "${0%/*}/../harness/alert_receiver.py"
 
 # Some conditions need more than a minute.
 patiently() { soon "$@" 2>/dev/null || soon "$@" 2>/dev/null || soon "$@"; }
@@ -317,10 +316,9 @@ routes() {
     no_match -E '^began (route_|replicas_)[a-z_]* (fine|stopped) ' team.alerts
 }
 
-# shellcheck disable=SC2329 # providers.sh calls these.
+# shellcheck disable=SC2329 # providers.sh calls `outside`.
 records() {
     outside() { nsenter --net="$beside" "$@"; }
-    background() { nsenter --net="$beside" "${@:2}" >>server.err 2>&1 8>&- 9<&- & started+=($!); }
     . "${0%/*}/../entrance/providers.sh"
     echo 'old 60 A 192.0.2.9' >example.org.zone
     name_server example.org
@@ -419,7 +417,7 @@ volumes() {
 alertmanager() {
     echo '{route: {receiver: none}, receivers: [{name: none}]}' >alertmanager.yml
     start() {
-        background prometheus-alertmanager --config.file=alertmanager.yml --storage.path=state --cluster.listen-address=
+        background server prometheus-alertmanager --config.file=alertmanager.yml --storage.path=state --cluster.listen-address=
         soon ask "$address:9093/-/ready"
     }
     # shellcheck disable=SC2329 # Another function runs it by its name.

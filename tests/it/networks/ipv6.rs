@@ -1,6 +1,6 @@
 //! A cluster whose machines have no IPv4 address.
 
-use crate::harness::{TestCluster, eventually, with_hosts};
+use crate::harness::{TestCluster, eventually, script, with_hosts};
 
 const HOSTS: [&str; 3] = ["manager1", "manager2", "worker1"];
 
@@ -34,17 +34,7 @@ fn root_a_cluster_on_ipv6_alone_forms_with_the_plain_commands_and_carries_an_ove
         let shown = test.shoal("manager2", "node inspect -f {{.ManagerStatus.Addr}} self").await;
         assert_eq!(shown.trim(), "[fd99::2]:2377");
 
-        let script = r#"
-            docker network create -d overlay net
-            create() { docker service create -d --no-resolve-image --stop-signal KILL --network net "$@"; }
-            create --name web -p 80:80 --constraint node.role==worker busybox \
-                sh -c 'echo started; seq 50000 >/tmp/index.html; exec httpd -f -h /tmp'
-            create --name client --constraint node.hostname==manager2 busybox sleep 600
-            fetches() { shoal svc exec client timeout 5 wget -qO- http://web | grep -qx 50000; }
-            soon fetches
-            shoal svc logs web | grep started
-            shoal net check
-        "#;
+        let script = script!("ipv6.sh", "traffic_over_ipv6");
         test.shoal_script(script).await;
         let curl = ["curl", "-fsS", "--noproxy", "*", "-m", "5", "http://[fd99::1]/"];
         eventually("the published port answers on another node", async || {

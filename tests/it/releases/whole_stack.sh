@@ -46,15 +46,15 @@ history() { shoal stack history --format '{{.State}},' shop; }
 get() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 20 -H 'Host: shop.test' "$@"; }
 seen() { (set -o pipefail; get 'http://127.0.0.1/?[1-20]' | sort -u); }
 tasks() { sorted docker service ps -q "$@"; }
-# `says TEXT…`: the output of the last `fail` has each text.
+# `says TEXT…`: the output of the last `deploy_fails` has each text.
 says() { local text; for text in "$@"; do has "$text" cat said; done; }
-fail() { ! deploy "$@" >said 2>&1; }
+deploy_fails() { ! deploy "$@" >said 2>&1; }
 
 going_back() {
     deploy 1
 
     # The worker and the scheduled job follow `web`. The database does not, and the new guard stays.
-    DB=2 GUARD=,allow=192.0.2.0/24 fail bad
+    DB=2 GUARD=,allow=192.0.2.0/24 deploy_fails bad
     says 'rolled back, because shop_web has failed' 'new version: shop_db (it has data' 'shoal stack rollback shop'
     says 'has data, and restarts while'
     lacks 'keeps the password' cat said
@@ -64,12 +64,12 @@ going_back() {
     soon has 'service `shop_db` keeps version 2' eval 'shoal status || true'
 
     # A migration that fails takes back those that did not wait for it.
-    DB=2 MIGRATION=broken fail 3
+    DB=2 MIGRATION=broken deploy_fails 3
     says 'because shop_migrate has failed' 'shop_web (not deployed)'
     is 'V=1 V=1 V=1 V=2' versions
 
     # After a migration, only what has failed goes back.
-    MIGRATION=2 PASSWORD=new fail bad
+    MIGRATION=2 PASSWORD=new deploy_fails bad
     says 'A database keeps the password'
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     says 'may not work with what the job `shop_migrate` has changed'
@@ -87,7 +87,7 @@ going_back() {
     is new within shop_db cat /run/secrets/password
 
     # A password that the migration has failed with may be a typo, so a rollback does not hand it out.
-    MIGRATION=broken PASSWORD=typo fail 4
+    MIGRATION=broken PASSWORD=typo deploy_fails 4
     has 'has failed with the newer data' shoal stack rollback shop
     is new within shop_web cat /run/secrets/password
     # Nor does a restart.
@@ -96,14 +96,14 @@ going_back() {
 
     # A password that an update has failed with goes to no cron job, and a rollback does not bring it back.
     PASSWORD=good deploy 1
-    PASSWORD=wrong fail 1
+    PASSWORD=wrong deploy_fails 1
     shoal svc run-now shop_cron
     has 'has failed with the newer data' shoal stack rollback shop
     is good within shop_web cat /run/secrets/password
     # Nor does a rollback that changes the cron job.
     before=$(shoal stack history --format '{{.Version}}' shop | sort -n | tail -1)
     PASSWORD=good deploy 2
-    MIGRATION=broken PASSWORD=wrong fail 3
+    MIGRATION=broken PASSWORD=wrong deploy_fails 3
     shoal stack rollback --to "$before" shop
     shoal svc run-now shop_cron
 
@@ -129,7 +129,7 @@ canary() {
     has 'was aborted' shoal stack abort shop
     soon is 1 seen
 
-    fail bad --canary 50%
+    deploy_fails bad --canary 50%
     says 'because shop_web has failed'
     is 'V=1 V=1 V=1 V=1' versions
     is "$(one_line "$before")" tasks -f desired-state=running shop_{web,worker,db}

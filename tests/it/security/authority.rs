@@ -1,7 +1,7 @@
 //! Autolock, and the rotation of the root certificate.
 
 use crate::harness::story::tell;
-use crate::harness::{TestCluster, eventually, with_cluster};
+use crate::harness::{TestCluster, eventually, script, with_cluster};
 use crate::security::identities::stored;
 use std::path::PathBuf;
 use tokio::io::AsyncWriteExt as _;
@@ -162,16 +162,7 @@ fn root_a_rotation_of_the_root_waits_for_a_node_that_is_off_and_changes_the_toke
         })
         .await;
 
-        test.docker_script(
-            "openssl ecparam -name prime256v1 -genkey -out ca.key
-            openssl ecparam -name prime256v1 -genkey -out other.key
-            openssl req -x509 -key ca.key -subj /CN=own -days 800 -out ca.crt
-            docker swarm ca --rotate --ca-cert ca.crt --ca-key other.key 2>&1 | grep 'would not accept'
-            docker swarm ca --rotate --ca-cert ca.crt --ca-key ca.key
-            docker node inspect -f '{{.Description.TLSInfo.TrustRoot}}' worker1 | grep . | cmp - ca.crt
-            docker swarm ca | cmp - ca.crt",
-        )
-        .await;
+        test.docker_script(script!("authority.sh", "rotate_to_own_root")).await;
         test.shoal("worker2", "leave").await;
         test.refused("worker2", &join(&token)).await;
         test.shoal("worker2", &join(&test.shoal("manager1", "join-token -q worker").await)).await;

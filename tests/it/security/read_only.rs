@@ -3,7 +3,7 @@
 //! The file of `shoal doctor --report` shows less than either, not even labels.
 
 use crate::harness::socket::{request_at, request_with};
-use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
+use crate::harness::{TestCluster, eventually, script, with_cluster, with_hosts};
 use crate::monitoring::doctor::bug_report;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::collections::BTreeSet;
@@ -13,60 +13,13 @@ use std::path::PathBuf;
 const PERMISSIONS: &str = include_str!("../../../docs/reference/permissions.md");
 const PASSWORD: &str = "hunter2";
 
-/// Puts the password into every place where users put one. Every object is called `web`.
-const OBJECTS: &str = r#"
-    echo hunter2 | docker secret create web -; echo hunter2 | docker config create web -
-    docker network create -d overlay web
-    docker volume create -o type=cifs -o device=//nas/share -o o=password=hunter2 web
-    docker run -d --name web --stop-signal KILL -e KEY=hunter2 --log-opt tag=hunter2 --label shown=yes \
-        --health-cmd 'echo hunter2' --health-interval 100ms busybox sh -c 'sleep 600 # hunter2'
-    docker exec web echo hunter2
-    docker run --name broken busybox hunter2 || true
-    shoal svc create -d --name web --stop-signal KILL -e KEY=hunter2 --log-opt tag=hunter2 --log-driver json-file \
-        --secret web --config web --network web --label shoal.readiness='cmd:echo hunter2' \
-        --health-cmd 'echo hunter2' busybox sh -c 'sleep 600 # hunter2'
-    shoal svc update -d --label-add shown=yes --route-add 'web.test:80,forward-auth=web:80/?key=hunter2,request-header=X-Key:hunter2' web
-    shoal svc create -d --name broken --restart-condition none \
-        --mount type=volume,src=data,dst=/data,volume-opt=type=tmpfs,volume-opt=device=hunter2 busybox hunter2
-    echo RESTIC_PASSWORD=hunter2 | docker secret create backup -
-    shoal svc create --name kept --stop-signal KILL --mount src=web-data,dst=/data busybox sleep 600
-    shoal volume backup web-data --to $PWD/hunter2 --before 'echo hunter2; false' || true
-    shoal cert config --directory https://127.0.0.1:1/hunter2
-    shoal svc update -d --route-add web.example.com:80 web
-    shoal svc create -d --name job --mode replicated-job --restart-condition none busybox /hunter2
-    printf '# hunter2\nservices: {idle: {image: busybox, deploy: {replicas: 0}}}' | shoal stack deploy -d --resolve-image never -c - web
-    quoted() { shoal status -a -f '{{range .Conditions}}{{.Kind}} {{.Quote}}{{println}}{{end}}' | grep -q "^$1 .*hunter2"; }
-    for kind in backup_late job_failed replicas_missing certificate_not_renewed; do soon quoted $kind; done
-    failed() { docker service ps --no-trunc broken | grep -q hunter2; }
-    probed() { docker inspect --type container -f '{{json .State.Health}}' web | grep -q hunter2; }
-    soon failed; soon probed
-"#;
+const OBJECTS: &str = script!("read_only.sh", "make_objects");
 
 /// Flags of the daemon with a password, and with the word `sesame` where a reader may see it.
 const DAEMON_FLAGS: [&str; 4] =
     ["--http-proxy", "http://sesame:hunter2@127.0.0.1:1", "--label", "key=sesame"];
 
-/// Adds the places that a reader may see or can't ask for, and shows that the daemon repeats the markers.
-const MORE_OBJECTS: &str = r#"
-    shoal node update --label-add key=sesame manager1
-    shoal svc update -d --label-add key=sesame --container-label-add key=sesame \
-        --label-add 'traefik.http.middlewares.login.basicauth.users=me:$apr1$sesame' web
-    echo 'me:$apr1$sesame' | docker secret create users -
-    shoal svc update -d --route-add 'login.test:80,basic-auth=users,header=X-Key:sesame' web
-    shoal alert add --quotes http://127.0.0.1:1/sesame
-    echo 'services: {idle: {image: busybox, deploy: {replicas: 0}}}' |
-        shoal stack deploy -d --resolve-image never --message sesame -c - released
-    echo RESTIC_PASSWORD=sesame | docker secret create state -
-    shoal swarm backup --secret state --to /dev/null/sesame || true
-    shoal swarm update --autolock=true
-    shoal doctor | grep sesame
-    shoal events --since 1 --until 0s --filter type=stack | grep sesame
-    # The report has only the latest events, so these come last.
-    docker exec web echo hunter2; docker stop web
-    docker run --name labelled --label key=sesame --label version=sesame --label signal=sesame busybox true
-    docker volume create --label key=sesame labelled
-    docker network create --label key=sesame labelled
-"#;
+const MORE_OBJECTS: &str = script!("read_only.sh", "make_more_objects");
 
 /// Checks that a bug report names the objects, and has none of the passwords, tokens and keys, also not in Base64.
 async fn check_bug_report(test: &TestCluster) {
@@ -98,23 +51,7 @@ fn reader(test: &TestCluster) -> PathBuf {
     test.cluster().host("manager1").unwrap().socket().with_file_name("read-only/shoal.sock")
 }
 
-/// The data `sesame` in each kind of secret, and a template that fails in line 1 if a label has its first letter.
-const SECRETS: &str = r#"
-    printf sesame | docker secret create web -
-    printf 'sesame {{.Task.Slot}}' | docker secret create --template-driver golang filled -
-    printf '{{if eq (slice (secret "web") 0 1) (index .Service.Labels "guess")}}{{.No}}{{end}}' |
-        docker config create --template-driver golang web -
-    echo 'me:$apr1$sesame' | docker secret create users -
-    echo RESTIC_PASSWORD=sesame | docker secret create backup -
-    shoal svc create --name web --stop-signal KILL --secret web --secret filled --config web \
-        --route web.test:80,basic-auth=users --mount src=web,dst=/data busybox sleep 600
-    shoal volume backup web --to $PWD/repository --min-size 0
-    printf 'RESTIC_PASSWORD=sesame\nsesame=sesame' | shoal secret update backup -
-    shoal volume backup web || true
-    echo '{services: {db: {image: busybox, command: sleep 600, stop_signal: KILL, secrets: [pw]}}, secrets: {pw: {content: sesame}}}' >stack.yaml
-    shoal stack deploy -c stack.yaml web
-    shoal svc exec web cat /run/secrets/web | grep -q sesame
-"#;
+const SECRETS: &str = script!("read_only.sh", "make_secrets");
 
 #[test]
 fn root_a_read_only_dashboard_learns_nothing_about_a_secrets_data_on_any_route() {
@@ -205,15 +142,9 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
         let pid = pid.trim();
         // The descriptor leads to the file that the container has, past the directory that guards it on the host.
         let script = format!(
-            r#"
-            exec 3</proc/{pid}/root/
-            nobody() {{ setpriv --reuid 65534 --regid 65534 --clear-groups curl -s --unix-socket "$@"; }}
-            nobody /proc/self/fd/3/api http://x/_ping; echo
-            nobody /proc/self/fd/3/api -o /dev/null -w '%{{http_code}}\n' -X POST http://x/containers/probe/kill
-            nobody /proc/self/fd/3/api --http2-prior-knowledge -X POST http://x/grpc.health.v1.Health/Check || echo closed
-            stat -c %a {}
-            "#,
-            socket.parent().unwrap().display()
+            "pid={pid} folder={}{steps}",
+            socket.parent().unwrap().display(),
+            steps = script!("read_only.sh", "read_as_nobody")
         );
         let host = test.cluster().host("manager1").unwrap();
         assert_eq!(host.run(["sh", "-ec", &script]).await.unwrap(), "OK\n403\nclosed\n750\n");
@@ -254,8 +185,8 @@ mod ci {
             }
             // The main socket shows the password on these routes, so its absence above was no accident.
             let expected = "/configs /configs/{id} /containers/json /containers/{id}/json /events /services \
-            /services/{id} /shoal/v1/certificates /shoal/v1/routes /shoal/v1/status /shoal/v1/status/watch \
-            /shoal/v1/volumes /shoal/v1/volumes/{name} /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
+                /services/{id} /shoal/v1/certificates /shoal/v1/routes /shoal/v1/status /shoal/v1/status/watch \
+                /shoal/v1/volumes /shoal/v1/volumes/{name} /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
             for path in expected.split_whitespace() {
                 assert!(redacted.contains(format!("GET {path}").as_str()), "{path}: {redacted:?}");
             }
@@ -285,11 +216,11 @@ mod long {
     fn root_traefik_and_prometheus_discover_containers_and_services_through_the_read_only_socket() {
         with_cluster(1, 0, async |test| {
             let objects = r#"
-            docker network create -d overlay net
-            docker run -d --name plain --stop-signal KILL --expose 81 -l traefik.enable=true busybox sleep 600
-            shoal svc create --name web --stop-signal KILL --network net -l traefik.enable=true \
-                -l traefik.http.services.web.loadbalancer.server.port=82 busybox sleep 600
-        "#;
+                docker network create -d overlay net
+                docker run -d --name plain --stop-signal KILL --expose 81 -l traefik.enable=true busybox sleep 600
+                shoal svc create --name web --stop-signal KILL --network net -l traefik.enable=true \
+                    -l traefik.http.services.web.loadbalancer.server.port=82 busybox sleep 600
+            "#;
             test.shoal_script(objects).await;
             let host = test.cluster().host("manager1").unwrap();
             let dir = test.dir().display();
@@ -313,7 +244,7 @@ mod long {
                 ),
                 format!(
                     "traefik --api.insecure --global.checknewversion=false --providers.docker.endpoint={api} \
-                 --providers.docker.exposedbydefault=false --providers.swarm.endpoint={api}"
+                     --providers.docker.exposedbydefault=false --providers.swarm.endpoint={api}"
                 ),
             ];
             let start =

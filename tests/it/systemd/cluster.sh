@@ -14,7 +14,7 @@ shoal machine add --role manager root@m2 admin@m3
 shoal stack deploy -c "$LAB/compose.yaml" shop
 for number in 1 2 3; do answers $number; done
 echo "From three empty machines to a service that answers: $((SECONDS - start)) s"
-prints $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
+is $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
 
 # The next version does not start on the second node. That node goes back, and the leader is not touched.
 before=$(containers)
@@ -34,8 +34,8 @@ says hold-feature-level labels
 on "$second" sh -c 'rm -r /run/systemd/system/shoal.service.d; systemctl daemon-reload'
 says "m$first: up to date" shoal machine upgrade --monitor 0s --binary "$LAB/next"
 for number in 1 2 3; do runs $number "$LAB/next"; done
-prints $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
-prints "$before" containers
+is $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
+is "$before" containers
 
 # The context leads to m1, so these two commands lose their own way into the cluster.
 boot=$(boot_id 1)
@@ -46,7 +46,7 @@ answers 1
 shoal machine rm m1
 eventually is_clean 1
 on 1 test -d /var/lib/shoal/images
-prints $'m2\nm3' shoal node ls --format '{{.Hostname}}'
+is $'m2\nm3' shoal node ls --format '{{.Hostname}}'
 answers 2
 
 refuses 'the quorum would be lost' shoal machine reboot m2
@@ -56,4 +56,4 @@ for number in 2 3; do
     eventually is_clean $number
     on $number test ! -e /var/lib/shoal
 done
-prints default shoal context ls -q
+is default shoal context ls -q

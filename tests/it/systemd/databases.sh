@@ -16,7 +16,7 @@ word() {
     container=$(on "$2" shoal ps --quiet --filter "name=$1.1") && [ -n "$container" ] && on "$2" shoal exec "$container" cat /data/word
 }
 
-has_state() { prints "$2" shoal node inspect --format '{{.Status.State}}' "$1"; }
+has_state() { is "$2" shoal node inspect --format '{{.Status.State}}' "$1"; }
 
 # give_program MACHINE NAME: copies a program of this computer there.
 give_program() { on "$1" sh -c "cat >/usr/local/bin/$2; chmod +x /usr/local/bin/$2" <"$(command -v "$2")"; }

@@ -12,9 +12,8 @@ shoal svc update --route-add shop.example.org:80,tls=off shop_web
 
 cd "$LAB"
 outside() { desk "$@"; }
-background() { desk "${@:2}" >>"$1.log" 2>&1 & }
-soon() { eventually "$@"; }
-has() { says "$@"; }
+. "$here/../harness/background.sh"
+background_in=(desk)
 . "$here/../entrance/providers.sh"
 name_server example.org
 shoal cert config --dns-server 10.98.0.254:5353 --dns-key shoal:tsig --dns-wait 0s
@@ -24,7 +23,7 @@ shoal ingress dns enable --ttl 5s
 eventually says 10.98.0.3 lookup shop.example.org A
 background visits python3 "$here/../entrance/new_connections.py" $$ 10.98.0.254 10.98.0.{1,2,3}
 visitors=$!
-all_are() { prints 'true true true ' shoal ingress inspect -f "{{range .Nodes}}{{.$1}} {{end}}"; }
+all_are() { is 'true true true ' shoal ingress inspect -f "{{range .Nodes}}{{.$1}} {{end}}"; }
 eventually all_are Balanced
 
 shoal machine reboot m1 m2 m3
@@ -45,4 +44,4 @@ for way in dns balancer; do
     echo "$(grep -c " $way .* 200$" visits.log) connections by $way were answered"
     grep -q " $way .* 200$" visits.log
 done
-prints '' sed '/ 200$/d' visits.log
+is '' sed '/ 200$/d' visits.log

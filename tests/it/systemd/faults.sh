@@ -2,7 +2,7 @@
 # Each failure of `shoal machine` has a clear error, and the same command then finishes the job.
 . "$(dirname "$0")/lib.sh"
 add() { shoal machine add admin@m2; }
-has_no_binary() { prints '' on 2 ls -A /usr/local/bin; }
+has_no_binary() { is '' on 2 ls -A /usr/local/bin; }
 up 1 2
 
 # This ssh records its arguments. It breaks the connection of the command that $LAB/break names, after 1 MB of input.
@@ -75,13 +75,13 @@ on 2 nft 'add table inet provider { chain in { type filter hook input priority 0
 refuses 'UDP port 4789 is blocked between `m2` and `m1`' add
 on 2 nft delete table inet provider
 says 'm2 is a worker' add
-prints $'m1\nm2' shoal node ls --format '{{.Hostname}}'
+is $'m1\nm2' shoal node ls --format '{{.Hostname}}'
 
 # No token was in a command line, which sudo logs too, and the cluster's own token is still good.
 on 2 journalctl --no-pager >>"$LAB/ssh.log"
 says 'COMMAND=.*dial-stdio' cat "$LAB/ssh.log"
-prints 0 awk '/SHTKN/ { count++ } END { print count + 0 }' "$LAB/ssh.log"
-prints "$token" shoal join-token -q worker
+is 0 awk '/SHTKN/ { count++ } END { print count + 0 }' "$LAB/ssh.log"
+is "$token" shoal join-token -q worker
 
 # A label that leads to the wrong machine does no harm there.
 shoal node update --label-add shoal.ssh=root@m1 m2

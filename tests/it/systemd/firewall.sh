@@ -25,9 +25,9 @@ nftables)
     ;;
 esac
 
-get() { prints hello desk curl --silent --max-time "${2:-2}" "http://10.98.0.$1/"; }
+get() { is hello desk curl --silent --max-time "${2:-2}" "http://10.98.0.$1/"; }
 # The machine itself gets an answer, so it is the firewall that keeps the desk out.
-is_closed() { prints hello on "${1%:*}" curl --silent --max-time 2 "http://10.98.0.$1/" && ! get "$1" 0.5; }
+is_closed() { is hello on "${1%:*}" curl --silent --max-time 2 "http://10.98.0.$1/" && ! get "$1" 0.5; }
 reaches_out() { on 1 shoal exec plain ping -c1 -W1 10.98.0.254 && on 1 shoal exec attached ping -c1 -W1 10.98.0.254; }
 # run_advice N TEXT runs the command at the end of a warning.
 run_advice() { on "$1" sh -c "$(sed -n 's/.*run as root: //p' <<<"$2" | head -1)"; }
@@ -56,7 +56,7 @@ says 'port 8080/tcp is closed' echo "$said"
 eventually is_closed 1:8080
 run_advice 1 "$said"
 eventually get 1:8080
-eventually prints hello on 1 shoal exec attached timeout 2 wget -qO- web
+eventually is hello on 1 shoal exec attached timeout 2 wget -qO- web
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 says '`m2`, port 8080/tcp is closed' on 1 shoal net check
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
@@ -83,5 +83,5 @@ eventually all_is_as_before
 
 on 2 shoal leave
 on 2 shoal uninstall
-prints "$before" rules 2
+is "$before" rules 2
 is_clean 2

@@ -21,7 +21,7 @@ killed() {
         shoal machine "$@" || status=$?
         echo 0 >"$LAB/left"
         [ $status != 0 ] || break
-        [ $status = 137 ] || fail "machine $* has failed after $kills kills"
+        [ $status = 137 ] || abort "machine $* has failed after $kills kills"
         kills=$((kills + 1))
         # The daemon of the context may be restarting.
         [ "$1" != upgrade ] || eventually shoal node ls
@@ -36,10 +36,10 @@ killed add --role manager root@m2 admin@m3
 { cat "$SHOAL" && echo next; } >"$LAB/next"
 killed upgrade --monitor 0s --binary "$LAB/next"
 for number in 1 2 3; do
-    prints $'docker\nshoal' on $number ls /usr/local/bin
+    is $'docker\nshoal' on $number ls /usr/local/bin
     on $number cat /usr/local/bin/shoal | cmp - "$LAB/next"
 done
 killed rm m1
 eventually is_clean 1
-prints $'map[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' shoal node inspect --format '{{.Spec.Labels}}' m2 m3
-prints $'m2 Ready\nm3 Ready' shoal node ls --format '{{.Hostname}} {{.Status}}'
+is $'map[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' shoal node inspect --format '{{.Spec.Labels}}' m2 m3
+is $'m2 Ready\nm3 Ready' shoal node ls --format '{{.Hostname}} {{.Status}}'

@@ -8,6 +8,8 @@ if [ $$ != 1 ]; then
 fi
 
 here=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
+. "$here/../harness/checks.sh"
+is_compares=text
 DEBIAN_ROOT=$("$here/debian-root.sh")
 LAB=$(mktemp -d /var/tmp/shoal-lab.XXXXXX)
 BUSYBOX=$(command -v busybox)
@@ -41,38 +43,26 @@ desk() { "$here/machines.sh" desk "$@"; }
 # The client at the desk.
 shoal() { desk "$SHOAL" "$@"; }
 
-fail() {
-    echo "FAILED: $*" >&2
-    exit 1
-}
-
-fails() { if "$@"; then fail "this has succeeded: $*"; fi; }
+fails() { if "$@"; then abort "this has succeeded: $*"; fi; }
 
 # says PATTERN COMMAND...: the command succeeds, and its output matches the extended regular expression.
 says() {
     local output
-    output=$("${@:2}" 2>&1) || fail "${*:2}: $output"
-    grep -Eq -- "$1" <<<"$output" || fail "${*:2} does not say '$1': $output"
+    output=$("${@:2}" 2>&1) || abort "${*:2}: $output"
+    grep -Eq -- "$1" <<<"$output" || abort "${*:2} does not say '$1': $output"
 }
 
 # refuses PATTERN COMMAND...: the command fails, and its output matches. That output stays in $output.
 refuses() {
-    if output=$("${@:2}" 2>&1); then fail "${*:2} has succeeded: $output"; fi
+    if output=$("${@:2}" 2>&1); then abort "${*:2} has succeeded: $output"; fi
     echo "$output"
-    grep -Eq -- "$1" <<<"$output" || fail "${*:2} does not say '$1'"
-}
-
-# prints TEXT COMMAND...: true if that is the command's whole output.
-prints() {
-    local output
-    output=$("${@:2}") || return
-    [ "$output" = "$1" ] || { echo "${*:2} prints '$output', not '$1'" >&2 && false; }
+    grep -Eq -- "$1" <<<"$output" || abort "${*:2} does not say '$1'"
 }
 
 eventually() {
     local end=$((SECONDS + 60)) output
     until output=$("$@" 2>&1); do
-        [ $SECONDS -lt $end ] || fail "still after 60 s: $*: $output"
+        [ $SECONDS -lt $end ] || abort "still after 60 s: $*: $output"
         sleep 0.2
     done
 }
@@ -111,7 +101,7 @@ services:
 END
 }
 
-answers() { prints hello desk curl --silent --show-error --max-time 2 "http://10.98.0.$1/"; }
+answers() { is hello desk curl --silent --show-error --max-time 2 "http://10.98.0.$1/"; }
 
 boot_id() { on "$1" cat /proc/sys/kernel/random/boot_id; }
 
@@ -135,7 +125,7 @@ reboot_machine() {
 
 # Nothing of Shoal runs on the machine, is in its kernel, or is installed.
 is_clean() {
-    prints '' on "$1" sh -ec 'ps -e -o comm= | sed -n "/^shoal/p; /^exe/p"
+    is '' on "$1" sh -ec 'ps -e -o comm= | sed -n "/^shoal/p; /^exe/p"
         ip -brief link | sed "/^lo /d; /^eth0/d"
         ip -oneline address show dev eth0 | sed -n "/ metric /p"
         nft list tables | sed -n /shoal/p

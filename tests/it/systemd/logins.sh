@@ -6,7 +6,7 @@ logins() { on 1 journalctl --no-pager --unit ssh | grep -c 'Accepted publickey';
 # The `ssh` processes at the desk, apart from those that only keep a login.
 sessions() { pgrep --count --full -- '^[^ ]*/ssh .*dial-stdio' || true; }
 relays() { on 1 pgrep --count --full 'system dial-stdio$' || true; }
-is_quiet() { prints 0 sessions && prints 0 relays; }
+is_quiet() { is 0 sessions && is 0 relays; }
 up 1
 
 # The user `old` gets a relay that does not know the greeting, as in 0.1.0 and Docker. HTTP allows an empty first line.
@@ -19,7 +19,7 @@ on 1 sh -ec 'echo "old:*:0:0::/root:/bin/sh" >>/etc/passwd
     printf "Match User old\n  ForceCommand /root/old system dial-stdio\n" >>/etc/ssh/sshd_config
     systemctl reload ssh; ufw limit 22/tcp; ufw --force enable'
 
-said=$(shoal machine init root@m1 2>&1) || fail "$said"
+said=$(shoal machine init root@m1 2>&1) || abort "$said"
 # The installation opens the ports of the cluster, so it does not ask for that.
 fails grep 'is closed by ufw' <<<"$said"
 import_busybox 1
@@ -31,7 +31,7 @@ shoal stack deploy --resolve-image never -c "$LAB/compose.yaml" shop
 for _ in $(seq 8); do shoal node ls >/dev/null; done
 shoal run -d --init --name quiet busybox sh -c 'echo started; exec sleep 999'
 head -c 20000000 /dev/urandom >"$LAB/data"
-prints 1 logins
+is 1 logins
 
 # Commands that start at once make one login. Another $HOME shares none with those above.
 started=()
@@ -40,7 +40,7 @@ for _ in $(seq 8); do
     started+=($!)
 done
 for pid in "${started[@]}"; do wait "$pid"; done
-prints 2 logins
+is 2 logins
 
 for host in ssh://root@m1 ssh://old@m1; do
     # The end of the input arrives, and the output goes on after it.
@@ -56,14 +56,14 @@ for host in ssh://root@m1 ssh://old@m1; do
     wait $! || true
     eventually is_quiet
 done
-prints 3 logins
+is 3 logins
 
 # A daemon that is down costs no logins.
 on 1 systemctl stop shoal
 for _ in $(seq 6); do refuses 'cannot connect to the shoal daemon at unix' shoal ps; done
 on 1 systemctl start shoal
 eventually shoal node ls
-prints 3 logins
+is 3 logins
 
 # Ctrl-C reaches the whole process group, and `run` still passes it on and shows what follows.
 desk setsid env --default-signal=INT sh -c 'echo $$ >"$0"; exec "$@"' "$LAB/client" "$SHOAL" run --rm busybox \

@@ -17,12 +17,12 @@ make_stack 1
 shoal context create laptop --docker host=unix:///laptop.sock
 docker context use laptop
 shoal machine init root@m1
-prints laptop docker context show
-prints m1 shoal context show
-prints m1 docker --context m1 node ls --format '{{.Hostname}}'
+is laptop docker context show
+is m1 shoal context show
+is m1 docker --context m1 node ls --format '{{.Hostname}}'
 
 shoal machine add --role manager root@m2 root@m3
-prints 'ssh://root@m1 ssh://root@m2 ssh://root@m3 ' shoal context inspect --format '{{range .Cluster.Managers}}{{.Host}} {{end}}'
+is 'ssh://root@m1 ssh://root@m2 ssh://root@m3 ' shoal context inspect --format '{{range .Cluster.Managers}}{{.Host}} {{end}}'
 import_busybox 2
 # shellcheck disable=SC2016 # The container expands it.
 on 2 shoal service create --detach --name ticker --constraint node.hostname==m2 busybox \
@@ -46,7 +46,7 @@ start=${EPOCHREALTIME/./}
 says 'using the manager .m[23]. .* instead of .m1.' shoal node ls
 echo "Another manager has answered after $(((${EPOCHREALTIME/./} - start) / 1000)) ms"
 # ssh gives up only after 15 s. The tests of the client's `race` hold the promise of 3 s, on a paused clock.
-[ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || fail 'the silent machine was waited for'
+[ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || abort 'the silent machine was waited for'
 says '"Name":"ticker"' page /api/v1.51/services
 echo x | shoal secret create after -
 refuses 'still waiting for ssh://root@m1. This is about one machine' desk timeout 12 "$SHOAL" system prune --force
@@ -54,13 +54,13 @@ refuses 'still waiting for ssh://root@m1. This is about one machine' desk timeou
 # The streams have gone on, without a gap and without a repetition.
 eventually ticks_beyond $(($(last_tick) + 5))
 # shellcheck disable=SC2016 # awk expands it.
-prints '' awk '$2 != NR' "$LAB/ticks"
+is '' awk '$2 != NR' "$LAB/ticks"
 eventually grep -q name=after "$LAB/events"
-prints $'name=before\nname=after' grep -Eo 'name=(before|after)' "$LAB/events"
+is $'name=before\nname=after' grep -Eo 'name=(before|after)' "$LAB/events"
 eventually has_ended $deploy
-wait $deploy || fail "the deployment has failed: $(cat "$LAB/deploy")"
+wait $deploy || abort "the deployment has failed: $(cat "$LAB/deploy")"
 grep -q 'begins again' "$LAB/deploy"
-prints 1 on 2 shoal stack history --format '{{.Version}}' shop
+is 1 on 2 shoal stack history --format '{{.Version}}' shop
 
 # It answers ssh again, but reaches no other manager.
 filter 'meta l4proto udp drop'
@@ -74,12 +74,12 @@ refuses 'leads to one that has other managers' shoal machine init root@m1
 on 1 nft delete table inet cut
 on 1 shoal init
 echo x | says 'a manager of another cluster' shoal secret create ours -
-prints '' on 1 shoal secret ls --quiet
+is '' on 1 shoal secret ls --quiet
 says ours on 2 shoal secret ls
 on 1 shoal volume create theirs
 refuses 'a manager of another cluster' shoal volume rm theirs
 says 'a manager of another cluster' shoal ps
-prints theirs on 1 shoal volume ls --quiet --filter name=theirs
+is theirs on 1 shoal volume ls --quiet --filter name=theirs
 
 # A manager's word makes no host known, whatever the user's settings of ssh allow. Another $HOME shares no login.
 cp "$LAB/known_hosts" "$LAB/all_hosts"
@@ -87,7 +87,7 @@ sed -i '/^10.98.0.[23] /d' "$LAB/known_hosts"
 sed -i '1i StrictHostKeyChecking no' "$LAB/ssh_config"
 HOME=$LAB refuses 'Host key verification failed' shoal node ls
 grep -q 'ssh ssh://root@m2' <<<"$output"
-prints 1 grep -c '^[^#]' "$LAB/known_hosts"
+is 1 grep -c '^[^#]' "$LAB/known_hosts"
 cp "$LAB/all_hosts" "$LAB/known_hosts"
 
 # Without any leader, a manager that is left still says so.
@@ -95,6 +95,6 @@ off 3
 refuses 'quorum' shoal status
 
 shoal context update m1 --docker host=ssh://root@m1
-prints m1 shoal node ls --format '{{.Hostname}}'
+is m1 shoal node ls --format '{{.Hostname}}'
 on 1 shoal uninstall
 on 1 test ! -e /usr/local/bin/docker

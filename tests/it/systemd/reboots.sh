@@ -35,4 +35,4 @@ done
 touch "$LAB/done"
 wait "${loads[@]}"
 echo "$(grep -c ' hello$' "$LAB/requests") requests were answered"
-prints '' sed '/ hello$/d' "$LAB/requests"
+is '' sed '/ hello$/d' "$LAB/requests"

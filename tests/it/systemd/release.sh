@@ -20,7 +20,7 @@ export SHOAL_RELEASE_KEY
 give_origin() {
     local heading="The origin of Shoal's release:" offset
     offset=$(LC_ALL=C grep -aboF "$heading" "$1" | cut -d : -f 1)
-    [[ $offset =~ ^[0-9]+$ ]] || fail "$1 does not have exactly one origin: $offset"
+    [[ $offset =~ ^[0-9]+$ ]] || abort "$1 does not have exactly one origin: $offset"
     printf '%s\n' "$heading" "$SHOAL_RELEASE_KEY" "$SHOAL_RELEASE_URL" | dd of="$1" bs=1 seek="$offset" conv=notrunc status=none
 }
 sign_with() { SHOAL_RELEASE_SECRET_KEY=$(cat "$LAB/$1.key") "$packaging/sign.sh" "$site"; }
@@ -42,7 +42,7 @@ package "$SHOAL" "$LAB/linux-$other" "$LAB"/macos-*
 mv "$LAB/target/package" "$site"
 refuses 'key id' sign_with theirs
 sign_with ours
-prints "install.sh $(echo shoal-"$version"-{linux,macos}-{amd64,arm64}.tar.gz) shoal.rb $(echo shoal_"$version"_{amd64,arm64}.deb)" \
+is "install.sh $(echo shoal-"$version"-{linux,macos}-{amd64,arm64}.tar.gz) shoal.rb $(echo shoal_"$version"_{amd64,arm64}.deb)" \
     sh -c "cut -d ' ' -f 3 '$site/SHA256SUMS' | xargs"
 (cd "$site" && sha256sum --check --quiet SHA256SUMS)
 cp -al "$site" "$LAB/genuine"
@@ -59,13 +59,13 @@ eventually fetch "$SHOAL_RELEASE_URL/shoal.rb" --output "$LAB/shoal.rb"
 # The formula, as Homebrew would read it on each platform.
 for platform in {linux,macos}-{amd64,arm64}; do
     file=shoal-$version-$platform.tar.gz
-    prints "$SHOAL_RELEASE_URL/$file $(sha256sum <"$site/$file" | cut -d ' ' -f 1)" ruby "$here/formula.rb" "$LAB/shoal.rb" "$platform"
+    is "$SHOAL_RELEASE_URL/$file $(sha256sum <"$site/$file" | cut -d ' ' -f 1)" ruby "$here/formula.rb" "$LAB/shoal.rb" "$platform"
 done
 
 # install.sh on this computer, on one that says it is a Mac, and with a forged archive.
 install_into() { fetch "$SHOAL_RELEASE_URL/install.sh" | desk sh -s "$1"; }
 says "Installed Shoal $version" install_into "$LAB/linux bin"
-prints "shoal $version" "$LAB/linux bin/shoal" --version
+is "shoal $version" "$LAB/linux bin/shoal" --version
 mkdir "$LAB/mac"
 # shellcheck disable=SC2016 # The script that is written expands it.
 printf '%s\n' '#!/bin/sh' 'if [ "$1" = -s ]; then echo Darwin; else echo arm64; fi' | install /dev/stdin "$LAB/mac/uname"
@@ -73,7 +73,7 @@ PATH=$LAB/mac:$PATH install_into "$LAB/mac/bin"
 cmp "$LAB/mac/bin/shoal" "$LAB/macos-arm64"
 replace "$name.tar.gz" "$site/shoal-$version-linux-$other.tar.gz"
 refuses 'wrong checksum' install_into "$LAB/forged"
-prints '' ls -A "$LAB/forged"
+is '' ls -A "$LAB/forged"
 
 # The client alone. The variables with the key and the address are set, and mean nothing to it.
 strip -o "$LAB/laptop/shoal" "${SHOAL_PORTABLE:?}"
@@ -81,7 +81,7 @@ ln -s laptop/shoal "$LAB/link"
 client() { desk "$LAB/link" "$@"; }
 init_refuses() {
     refuses "$1" client machine init root@m1
-    prints '' on 1 find /usr/local/bin -name 'shoal*'
+    is '' on 1 find /usr/local/bin -name 'shoal*'
     test ! -e "$XDG_CACHE_HOME"
 }
 init_refuses "downloads nothing.*cargo xtask install $own"

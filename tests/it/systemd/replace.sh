@@ -34,10 +34,10 @@ is_clean 2
 accept_new_key 2
 says 'of bare.1 was on that node: its tasks wait' replace
 
-prints "$kept" word kept 2
-prints 0/1 shoal svc ls --filter name=bare --format '{{.Replicas}}'
-prints kept on 2 shoal volume ls --quiet
-prints 'map[data:yes shoal.ssh:root@m2]' shoal node inspect --format '{{.Spec.Labels}}' m2
+is "$kept" word kept 2
+is 0/1 shoal svc ls --filter name=bare --format '{{.Replicas}}'
+is kept on 2 shoal volume ls --quiet
+is 'map[data:yes shoal.ssh:root@m2]' shoal node inspect --format '{{.Spec.Labels}}' m2
 says 'm2 .*10.98.0.2' shoal ingress ls
 fails shoal node inspect "$old"
 says 'nothing is left to do' replace

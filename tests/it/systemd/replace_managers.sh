@@ -36,19 +36,19 @@ refuses 'volume db .* fails over to m2' shoal machine replace m1 root@m4
 # The first run ends after the demotion and the join, and the second must still know that m1 was a manager.
 on 4 nft 'add table inet provider { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'
 refuses 'UDP port 4789 is blocked' shoal machine replace --node-is-off m1 root@m4
-eventually prints "$written" word db 2
+eventually is "$written" word db 2
 on 4 nft delete table inet provider
-said=$(shoal machine replace --node-is-off m1 root@m4 2>&1) || fail "$said"
+said=$(shoal machine replace --node-is-off m1 root@m4 2>&1) || abort "$said"
 says 'm1 is replaced by m4 at root@m4, a manager' echo "$said"
 says 'erase the old machine of .m1.' echo "$said"
-prints 'm2 m3 m4' managers
-prints ssh://root@m4 shoal context inspect --format '{{.Endpoints.docker.Host}}'
-prints 'map[data:yes shoal.ssh:root@m4]' shoal node inspect --format '{{.Spec.Labels}}' m4
+is 'm2 m3 m4' managers
+is ssh://root@m4 shoal context inspect --format '{{.Endpoints.docker.Host}}'
+is 'map[data:yes shoal.ssh:root@m4]' shoal node inspect --format '{{.Spec.Labels}}' m4
 
 refuses 'this machine is still the node' shoal machine replace m2 admin@m2
 shoal machine replace m2 root@m5
-prints "$written" word db 5
-prints 'm3 m4 m5' managers
+is "$written" word db 5
+is 'm3 m4 m5' managers
 eventually is_clean 2
 
 # A manager that leaves by force is known to have left.

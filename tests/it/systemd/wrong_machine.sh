@@ -22,9 +22,9 @@ all_refuse 'in no cluster'
 on 2 shoal init >/dev/null
 on 2 systemctl stop shoal
 all_refuse 'node `'
-prints "$boot" boot_id 2
-prints '' on 2 systemctl list-timers --no-legend 'run-*'
-prints shoal on 2 ls /usr/local/bin
+is "$boot" boot_id 2
+is '' on 2 systemctl list-timers --no-legend 'run-*'
+is shoal on 2 ls /usr/local/bin
 
 # The right machine is known by its certificate while its daemon is stopped.
 on 2 hostname m2
@@ -32,8 +32,8 @@ on 2 systemctl start shoal
 eventually on 2 shoal leave --force
 shoal node update --label-add shoal.ssh=root@m1 m1
 on 2 shoal join --token "$(shoal join-token -q worker)" 10.98.0.1
-eventually prints ready shoal node inspect --format '{{.Status.State}}' m2
+eventually is ready shoal node inspect --format '{{.Status.State}}' m2
 on 2 systemctl stop shoal
 says 'm2: logging in at root@10.98.0.2' shoal machine rm m2
 is_clean 2
-prints m1 shoal node ls --format '{{.Hostname}}'
+is m1 shoal node ls --format '{{.Hostname}}'

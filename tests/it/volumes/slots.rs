@@ -1,6 +1,6 @@
 //! Volumes that keep a slot where its data is.
 
-use crate::harness::{TestCluster, eventually, with_cluster, with_disks};
+use crate::harness::{TestCluster, eventually, script, with_cluster, with_disks};
 use std::time::Duration;
 
 #[test]
@@ -142,27 +142,7 @@ mod ci {
     #[test]
     fn root_stack_that_is_deployed_again_waits_for_its_data() {
         with_cluster(1, 1, async |test| {
-            let script = r#"
-            echo 'services: {db: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ["data:/data"]}}
-volumes: {data: {}}' >shop.yaml
-            shoal stack deploy -c shop.yaml shop
-            shoal svc exec shop_db sh -c 'echo kept >/data/file'
-            node() { shoal svc ps -f desired-state=running --format '{{.Node}}' shop_db; }
-            home=$(node)
-            waits() { shoal svc explain shop_db | grep -q "to fix: .*$home.*shoal volume move shop_data"; }
-            again() {
-                shoal stack rm shop
-                shoal node update --availability drain $home
-                docker stack deploy --resolve-image never -c shop.yaml shop
-                soon waits
-            }
-            again
-            shoal node update --availability active $home
-            soon shoal svc exec shop_db grep kept /data/file
-            again
-            shoal volume reset shop_data --node $(printf '%s\n' manager1 worker1 | grep -vx $home)
-            soon shoal svc exec shop_db test ! -e /data/file"#;
-            test.shoal_script(script).await;
+            test.shoal_script(script!("slots.sh", "redeployed_stack")).await;
         });
     }
 
@@ -205,7 +185,7 @@ volumes: {data: {}}' >shop.yaml
             test.fence_quickly().await;
             // Longer than the fence timeout.
             let script = "cat /data/end; trap 'sleep 7; echo saved > /data/end; exit 0' TERM; \
-                      while true; do sleep 0.1; done";
+                          while true; do sleep 0.1; done";
             let create = "svc create --name db --on-partition stop --stop-grace-period 20s --mount type=volume,source=data,target=/data busybox";
             let words = create.split_whitespace().chain(["sh", "-c", script]);
             let host = test.cluster().host("manager1").unwrap();

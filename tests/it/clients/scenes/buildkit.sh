@@ -13,5 +13,5 @@ secrets_and_agents
 files_are_exported
 prints '*copying files 2.*MB*' eval 'build -o ../counted . 2>&1'
 steps 'RUN echo said; exit 7'
-refused '\[first 2/2\] RUN echo said*said*Dockerfile:2: process*exit code: 7' build .
+refused_like '\[first 2/2\] RUN echo said*said*Dockerfile:2: process*exit code: 7' build .
 interrupt_ends_the_step /usr/bin/docker build

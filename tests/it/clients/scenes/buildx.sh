@@ -23,9 +23,9 @@ prints '*CACHED*' eval 'build "${options[@]}" . 2>&1'
 prints '!(*CACHED*)' eval 'build "${options[@]}" --no-cache-filter first . 2>&1'
 
 steps "RUN echo said; \\" '  exit 7'
-refused 'said*Dockerfile:2*2 | >>> RUN echo*3 | >>>   exit 7*exit code: 7' build .
+refused_like 'said*Dockerfile:2*2 | >>> RUN echo*3 | >>>   exit 7*exit code: 7' build .
 steps 'NONSENSE'
-refused '2 | >>> NONSENSE*unknown instruction' build .
+refused_like '2 | >>> NONSENSE*unknown instruction' build .
 steps
 printf '%s\n' 'package docker' 'default allow := false' 'allow if input.local' 'decision := {"allow": allow}' >Dockerfile.rego
 refused 'busybox:latest` is not allowed by policy' build .
@@ -71,7 +71,7 @@ prints '*pkg:docker/busybox@latest*' docker buildx imagetools inspect localhost:
 steps 'RUN --security=insecure busybox mount -t tmpfs none /tmp' 'CMD true'
 refused 'security.insecure' build .
 prints '*1 warning found*JSONArgsRecommended*' eval 'build --allow security.insecure . 2>&1'
-refused 'WARNING: JSONArgsRecommended*3 | >>> CMD true' build --check .
+refused_like 'WARNING: JSONArgsRecommended*3 | >>> CMD true' build --check .
 steps
 prints '*no warnings found*' build --check .
 

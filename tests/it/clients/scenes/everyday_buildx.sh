@@ -20,5 +20,5 @@ docker buildx bake
 prints shared cat baked/base
 
 printf '%s\n' 'FROM busybox' 'RUN exit 7' >Dockerfile
-refused 'Dockerfile:2*exit code: 7' docker buildx build .
+refused_like 'Dockerfile:2*exit code: 7' docker buildx build .
 soon nothing_is_left

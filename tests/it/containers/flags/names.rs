@@ -1,6 +1,7 @@
 //! The files of /etc, and links.
 
-use super::play;
+use crate::harness::on_host::play;
+use crate::harness::script;
 
 #[test]
 fn root_an_edited_resolv_conf_stays_and_another_follows_the_networks() {
@@ -29,26 +30,5 @@ fn root_a_link_has_the_host_name_and_follows_a_rename() {
 
 #[test]
 fn root_a_network_mode_refuses_what_it_cannot_do_and_waits_for_its_container() {
-    play(
-        r#"
-        docker="docker -H unix://$socket"
-        for mode in none host container:later; do
-            fails 'user defined networks only' $docker create --net $mode --ip 10.1.2.3 busybox true
-            fails 'user defined networks only' $docker create --net $mode --ip6 fd00::3 busybox true
-        done
-        fails 'port exposing' $docker create --net container:later --expose 80 busybox true
-        fails 'hostname and the network mode' $docker create --net container:later -h x busybox true
-        has 'ports are discarded' $docker create --net none -p 80 busybox true
-        fails 'No such container: later' shoal create --pid container:later busybox true
-        fails 'No such container: later' shoal create --ipc container:later busybox true
-        shoal create --name early --net container:later busybox hostname
-        fails 'No such container: later' shoal start early
-        fails 'cannot join own network' shoal run --name me --net container:me busybox true
-        fails 'non running container' shoal run --net container:early busybox true
-        idle later --hostname donor
-        is donor shoal start -a early
-        shoal commit -c 'EXPOSE 80' early exposing
-        shoal create --net container:later --expose 80 exposing
-    "#,
-    );
+    play(script!("names.sh", "network_modes"));
 }

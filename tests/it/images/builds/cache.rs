@@ -1,90 +1,31 @@
 //! Tests of the build cache, on one machine and across several.
 
 use super::{PRELUDE, scene};
-use crate::containers::flags::on_host;
+use crate::harness::on_host::on_host;
 use crate::harness::registry::{REGISTRY, Registry, Users};
-use crate::harness::with_hosts;
+use crate::harness::{script, with_hosts};
 
 #[test]
 fn root_a_copy_stays_cached_while_what_it_meets_is_the_same() {
-    scene(
-        r#"
-        mkdir tree; echo t >tree/t; echo 1 >changing; echo k >kept
-        steps 'COPY changing /' 'RUN mkdir /app; cat /changing >/app/seen' 'COPY --link tree /var/' 'COPY kept /app/' 'COPY tree /new/dir'
-        layers() { shoal inspect built -f '{{range slice .RootFS.Layers 3}}{{.}} {{end}}'; }
-        cached() { build "$@" >../said && grep 'Using cache' ../said | wc -l; }
-        build; before=$(layers)
-        echo 2 >changing; touch -d 2001-01-01 kept tree/t
-        is 3 cached; is "$(echo $before)" layers; is '2 t k t' within 'cat /app/seen /var/t /app/kept /new/dir/t'
-        is "$(build -q)" build -q
-        steps 'RUN touch /a' 'FROM busybox AS second' 'COPY --from=first /a /' 'RUN touch /b'
-        build; is 1 ran --no-cache-filter second
-    "#,
-    );
+    scene(script!("cache.sh", "cached_copy"));
 }
 
 /// The second machine has other times in its context and another umask.
 #[test]
 fn root_two_machines_build_the_same_bytes() {
-    crate::harness::host_script::play(
-        r#"
-        export DOCKER_BUILDKIT=0
-        mkdir -p context/src/deep; cd context; echo a >src/deep/a; echo b >b; tar czf src.tgz src
-        printf '%s\n' 'FROM busybox AS first' 'WORKDIR /w/x' 'COPY src src' 'ADD src.tgz /unpacked/here/' \
-            'RUN --mount=type=cache,target=/c/d hostname >name; busybox ln name twin; rm /bin/wc; mkdir -p d/e; echo $$ >/c/d/now' \
-            'FROM busybox' 'COPY --from=first /w /w' 'COPY --link --chown=web b /l/m/' 'COPY <<END /h/doc' text END \
-            'USER web' 'RUN cat /w/x/name >/tmp/name' 'CMD ["x"]' >Dockerfile
-        cd ..
-        made() { docker build -q --build-arg SOURCE_DATE_EPOCH=1700000000 context; }
-        up; one=$(made); docker save -o base.tar busybox; down
-        find context -exec touch -d 2001-01-01 {} +
-        umask 077; up --data-root /var/lib/second
-        docker load -i base.tar
-        is $one made; down
-    "#,
-    );
+    crate::harness::host_script::play(script!("cache_own_daemon.sh", "same_bytes"));
 }
 
 #[test]
 fn root_the_same_copy_on_other_ground_is_carried_out_again() {
-    scene(
-        r#"
-        echo k >kept
-        on() { steps "RUN $1" 'COPY kept /app'; build; is "$2" within "$3"; }
-        on 'mkdir /app' 755 'test -f /app/kept; stat -c %a /app'
-        on 'mkdir -m 700 /app' 700 'stat -c %a /app'
-        on 'busybox ln -s /var /app' k 'cat /var/kept'
-        on 'mkdir /app; busybox ln -s /etc/passwd /app/kept' k 'cat /app/kept'
-        on true k 'cat /app'
-    "#,
-    );
+    scene(script!("cache.sh", "copy_on_other_ground"));
 }
 
 #[test]
 fn root_a_cache_in_a_registry_serves_a_machine_without_one() {
     with_hosts(1, 0, &["--insecure-registry", REGISTRY], async |test| {
         let registry = Registry::start(test, Users::Open).await;
-        let script = r#"
-            echo 1 >input; unique='cat /proc/sys/kernel/random/uuid'
-            steps "RUN $unique >/one" 'FROM busybox' 'COPY --from=first /one /' "RUN $unique >/two" 'COPY input /' 'RUN cat /input >/out'
-            forget() { shoal rmi built; shoal image prune -f; shoal builder prune -af; }
-            has 'failed to import the cache' build --cache-from $hub/c:max --cache-to type=registry,ref=$hub/c:max,mode=max --cache-to type=inline
-            id=$(build -q); made=$(within 'echo $(cat /one /two)')
-            forget; is 0 ran --cache-from type=registry,ref=$hub/c:max; is $id build -q --cache-from $hub/c:max
-            # A build that names no source does not get what another one has imported.
-            is 3 ran
-            forget; echo 2 >input; is 1 ran --cache-from $hub/c:max; is "$made 2" within 'cat /one /two /out'
-
-            steps "RUN $unique >/one"; build --cache-to $hub/c:min
-            shoal build -t $hub/app --push .; shoal rmi $hub/app
-            forget; is 0 ran --cache-from $hub/c:min
-            forget; is 0 ran --cache-from $hub/app
-            # A layer that is not what its manifest says is only a miss.
-            for blob in $(find ../registry -name data); do ! gzip -t <$blob 2>/dev/null || echo lie | gzip >$blob; done
-            forget; is 1 ran --cache-from $hub/c:min; has '[Warning] failed to get layer' cat ../said
-            fails 'cache type `s3` is not supported' build --cache-to type=s3
-            fails '' build --cache-to 127.0.0.1:1/c
-            has 'failed to export the cache' build --cache-to ref=127.0.0.1:1/c,ignore-error=true"#;
+        let script = script!("cache.sh", "cache_in_a_registry");
         on_host(test, &format!("{PRELUDE}hub={REGISTRY}{script}")).await;
         registry.stop(test).await;
     });
@@ -92,26 +33,5 @@ fn root_a_cache_in_a_registry_serves_a_machine_without_one() {
 
 #[test]
 fn root_a_cache_in_a_directory_of_the_client_serves_a_machine_without_one() {
-    scene(
-        r#"
-        steps 'RUN cat /proc/sys/kernel/random/uuid >/once; head -c 3000000 /dev/urandom >/large'
-        forget() { shoal rmi built; shoal image prune -f; shoal builder prune -af; }
-        has 'holds no cache' build --cache-from type=local,src=../cache --cache-to type=local,dest=../cache
-        once=$(within 'cat /once'); build --cache-to type=local,dest=../cache,mode=max
-        has shoal.steps skopeo inspect --config --raw oci:../cache:latest
-        forget; is 0 ran --cache-from type=local,src=../cache; is $once within 'cat /once'
-        for blob in $(find ../cache/blobs -size +2M); do echo lie >$blob; done
-        forget; is 1 ran --cache-from type=local,src=../cache; has '[Warning] content has the digest' cat ../said
-
-        # An export mends a damaged blob, and follows no link.
-        save() { build --cache-to type=local,dest=../cache; }
-        save; large=$(find ../cache/blobs -size +2900k -size -3000k); echo lie >$large
-        echo mine >../victim; ln -sf ../victim ../cache/oci-layout
-        save; is mine cat ../victim; is "${large##*/} $large" sha256sum $large
-        rm $large; mkfifo $large
-        forget; is 1 ran --cache-from type=local,src=../cache; has 'is not a regular file' cat ../said
-        mkdir ../elsewhere; rm -r ../cache/blobs; ln -s ../elsewhere ../cache/blobs
-        fails 'is a link' save; is '' ls ../elsewhere
-    "#,
-    );
+    scene(script!("cache.sh", "cache_in_a_directory"));
 }

@@ -7,19 +7,10 @@ mod faults;
 mod platforms;
 mod semantics;
 
-use crate::containers::flags::{play, play_with_restart};
-use crate::harness::with_hosts;
+use crate::harness::on_host::{play, play_with_restart};
+use crate::harness::{script, with_hosts};
 
-/// * `steps LINE…` writes a Dockerfile on busybox, and `build FLAGS…` builds it as `built`.
-/// * `within 'SCRIPT'` runs a script in that image, and `ran FLAGS…` counts the containers of a build.
-const PRELUDE: &str = r#"
-mkdir -p context; cd context; umask 022
-steps() { printf '%s\n' 'FROM busybox AS first' "$@" >Dockerfile; }
-build() { shoal build -t built "$@" .; }
-within() { shoal run --rm --entrypoint sh built -ec "$1"; }
-ran() { build "$@" >../said && grep 'Running in' ../said | wc -l; }
-nothing_left() { left=$(shoal ps -aq && find $(shoal info -f '{{.DockerRootDir}}')/build -path '*/build/tmp/*') && test -z "$left"; }
-"#;
+const PRELUDE: &str = include_str!("prelude.sh");
 
 fn scene(script: &str) {
     play(&format!("{PRELUDE}{script}"));
@@ -40,19 +31,7 @@ fn root_a_step_of_the_classic_builder_joins_the_network_of_a_container() {
 #[test]
 fn root_docker_builds_an_image_and_its_child() {
     with_hosts(1, 0, &[], async |test| {
-        let script = r#"
-            export DOCKER_BUILDKIT=0
-            echo page >index.html; touch private; printf 'private\nDockerfile\n.dockerignore\n' >.dockerignore
-            steps 'ARG WHO=nobody' 'ENV GREETING="hello $WHO"' 'VOLUME /data' 'ENTRYPOINT ["echo"]' 'CMD ["default"]' \
-                'ONBUILD COPY . /site/' 'ONBUILD RUN mkdir /data; ls -A /site >/data/list'
-            docker build -t parent --build-arg WHO=you . >&2
-            printf 'FROM parent\nUSER web\nWORKDIR /home\nRUN echo $GREETING $WHO >own\n' >Dockerfile
-            docker build -t child . >&2
-            docker run --rm child; docker run --rm child other
-            docker run --rm --entrypoint cat child /data/list own
-            docker build --cache-from 127.0.0.1:1/absent . | grep -c 'Using cache' || true
-            steps 'RUN exit 7'; docker build . >&2 || echo $?
-            printf 'FROM absent AS skipped\nFROM busybox\nRUN exit 8\nFROM busybox\nCMD x\n' >Dockerfile; docker build . >&2 || echo $?"#;
+        let script = script!("builds.sh", "image_and_child");
         assert_eq!(
             test.docker_script(&format!("{PRELUDE}{script}")).await,
             "default\nother\nindex.html\nhello you\n0\n7\n8\n"
@@ -62,165 +41,43 @@ fn root_docker_builds_an_image_and_its_child() {
 
 #[test]
 fn root_copy_and_add_follow_their_options() {
-    scene(
-        r#"
-        mkdir -p src/a/b skip/deep; touch src/a/b/x.c src/a/y.c src/z.md skip/no skip/deep/yes
-        printf 'skip\n!**/yes\n' >.dockerignore; tar czf src.tgz src; tar cJf src.txz src; echo x | gzip >plain.gz
-        steps 'RUN busybox ln -s /var /link' 'COPY --chown=web --chmod=u+x,go= src/z.md /link/new/' \
-            'COPY --parents src/./**/*.c /p/' 'COPY --link --exclude=**/*.c src /e' 'COPY skip optional* /s/' \
-            'ADD src.tgz plain.gz /g/' 'ADD src.txz /x' 'COPY src.tgz /tmp' 'ARG N=3' \
-            "COPY <<one <<'two' /h/" '$N' one '$N' two 'RUN <<END' '#!/bin/sh -e' 'echo $N$N >/h/z' END
-        build
-        is 'web 755 web 700 root 1777' within 'stat -c "%U %a" /var/new /var/new/z.md /tmp'
-        is '/e/z.md /p/a/b/x.c /p/a/y.c /s/deep/yes /tmp/src.tgz' within 'busybox find /p /e /s /tmp -type f | busybox sort'
-        is 'plain.gz src a z.md 3 $N 33' within 'ls /g; ls /x/src; cat /h/*; test ! -e /.shoal-script'
-        steps 'RUN touch /a /b' 'RUN rm /a /bin/wc'; build --squash
-        is 2 shoal inspect built -f '{{len .RootFS.Layers}}'
-        is /b within 'test ! -e /bin/wc; ls /[ab]'
-    "#,
-    );
+    scene(script!("builds.sh", "copy_and_add"));
 }
 
 #[test]
 fn root_only_changed_content_is_built_again() {
-    scene(
-        r#"
-        echo a >input
-        steps 'COPY input /' 'RUN wc -c </input >/size' 'FROM busybox' 'COPY --from=first /size /' 'RUN cat /size >/out' 'CMD x'
-        is 2 ran; id=$(build -q)
-        touch -d 2001-01-01 input; is $id build -q --build-arg http_proxy=x
-        echo b >input; is 1 ran
-        echo cc >input; is 2 ran; is 3 within 'cat /out'
-        shoal builder prune -af; is 1 ran --cache-from built
-        id=$(build -q --build-arg SOURCE_DATE_EPOCH=1000)
-        is $id build -q --no-cache --build-arg SOURCE_DATE_EPOCH=1000
-        is 1000 within 'stat -c %Y /out'
-        shoal system prune -af; is '' ls $(shoal info -f '{{.DockerRootDir}}')/images/snapshots
-    "#,
-    );
+    scene(script!("builds.sh", "changed_content"));
 }
 
 #[test]
 fn root_needed_stages_run_side_by_side() {
-    scene(
-        r#"
-        meet() { echo "RUN --mount=type=cache,target=/c touch /c/$1 /$1; until test -e /c/$2; do sleep .05; done"; }
-        steps "$(meet a b)" 'FROM absent AS unused' 'FROM busybox' "$(meet b a)" 'COPY --from=0 /a /'
-        build; is '/a /b' within 'ls -d /[abc]'
-        steps 'RUN sleep 1000' 'FROM busybox' 'RUN echo why; exit 3' 'COPY --from=first /a /'
-        fails "Dockerfile:4: RUN echo why; exit 3: The command '/bin/sh -c echo why; exit 3' returned a non-zero code: 3
-  | why" build -q
-        soon nothing_left
-    "#,
-    );
+    scene(script!("builds.sh", "stages_side_by_side"));
 }
 
 #[test]
 fn root_mounts_leave_no_trace_in_the_image() {
-    scene(
-        r#"
-        echo one >file; echo classified >../key
-        steps 'RUN --mount=target=/m/src,rw --mount=type=tmpfs,target=/m/t --mount=type=secret,id=key,required \' \
-            '--mount=type=cache,target=/m/c,sharing=locked \' \
-            'cat /m/src/file >>/m/c/all && cat /m/c/all >/out && wc -c </run/secrets/key >>/out && rm /m/src/file' 'COPY file /'
-        fails 'secret `key` was not found' build
-        build --secret id=key,src=../key; echo two >file; build --secret id=key,src=../key
-        is 'one two 11 two' within 'cat /out /file; test ! -e /m; test ! -e /run'
-        no_match -rl classified $(shoal info -f '{{.DockerRootDir}}')
-        steps 'RUN --network=none test ! -e /sys/class/net/eth0' 'RUN head -c 9000000 /dev/zero | busybox tr "\0" @'
-        is 9000000 eval 'build | grep -v ^Step | tr -dc @ | wc -c'
-    "#,
-    );
+    scene(script!("builds.sh", "traceless_mounts"));
 }
 
 #[test]
 fn root_a_hostile_build_reaches_nothing_of_the_host() {
-    scene(
-        r#"
-        host=${PWD%/*}/host; mkdir $host; echo 'FROM classified' >$host/secret
-        ln -s $host out; ln -s ../../../../../../../../..$host up; ln -s loop loop; mkfifo pipe; touch file
-        for line in 'COPY out/secret /' 'COPY up/secret /' "COPY ../../../../../../../..$host /" 'RUN --mount=src=out,dst=/m true'; do
-            steps "$line"; fails 'not found' build
-        done
-        steps 'COPY loop /'; fails Dockerfile:2 build
-        steps 'RUN --network=host true'; fails 'not allowed' build
-        steps 'RUN --security=insecure true'; fails 'not allowed' build
-        tar cf ../evil.tar out --transform 's,^file,out/planted,' file pipe
-        for name in out/secret pipe; do fails 'Cannot locate' shoal build -f $name - <../evil.tar; done
-        cp ../evil.tar .; truncate -s 20G holes
-        steps 'COPY . /' 'COPY file /up/' 'ADD evil.tar /' 'WORKDIR /out/dir'; build
-        is 'dir file planted' within "ls $host"; is secret ls $host
-    "#,
-    );
+    scene(script!("builds.sh", "hostile_build"));
 }
 
 #[test]
 fn root_contexts_and_sources_come_from_servers() {
-    scene(
-        r#"
-        export GIT_CONFIG_GLOBAL=/dev/null EMAIL=a@b
-        mkdir ../www app; steps 'COPY . /app/'; mv Dockerfile app; touch app/kept app/left; echo left >app/.dockerignore
-        git init -qb topic; git add .; git -c user.name=a -c user.email=a@b commit -qm a
-        git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; tar czf ../www/app.tgz -C app .
-        shoal run -d --network host -v $PWD/../www:/www busybox httpd -f -p 8000 -h /www
-        url=http://127.0.0.1:8000; soon eval "curl --noproxy '*' -sfI $url/app.tgz"
-        shoal build -t built $url/repo.git#topic:app; is 'Dockerfile kept' within 'ls /app'
-        shoal build -t built $url/app.tgz; is 'Dockerfile kept left' within 'ls /app'
-        steps "ADD --checksum=sha256:$(sha256sum <../www/app.tgz | head -c 64) $url/app.tgz /d/" "ADD $url/repo.git /d/"
-        cp Dockerfile ../www; shoal build -t built $url/Dockerfile; is 'app app.tgz' within 'ls -A /d'
-        shoal build --provenance=true -o ../out "http://me:hush@127.0.0.1:8000/repo.git#topic:app"
-        has "\"sha1\":\"$(git rev-parse HEAD)" cat ../out/provenance.json; no_match hush ../out/provenance.json
-        steps "ADD $url/app.tgz?token=hush /"; shoal build --provenance=true -o ../added .
-        has "\"uri\":\"$url/app.tgz\"" cat ../added/provenance.json; cp ../www/Dockerfile .
-        echo >>../www/app.tgz; fails 'digest mismatch' build
-    "#,
-    );
+    scene(script!("builds.sh", "sources_from_servers"));
 }
 
 #[test]
 fn root_secrets_log_in_to_git_and_web_servers() {
-    scene(
-        r#"
-        export GIT_CONFIG_GLOBAL=/dev/null; git() { command git -c user.name=a -c user.email=a@b "$@"; }
-        mkdir ../www; steps 'COPY . /app/'; git init -q; git add .; git commit -qm a; git tag -am a v1; echo text >../www/file
-        git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; echo /:x-access-token:hush >../users
-        shoal run -d --network host -v $PWD/..:/top busybox httpd -f -p 8000 -h /top/www -c /top/users
-        url=http://127.0.0.1:8000; soon eval "curl --noproxy '*' -sI $url"
-        export TOKEN=hush HEADER="Basic $(printf x-access-token:hush | base64)"
-        fails 'git fetch' shoal build $url/repo.git
-        fails 'git fetch' shoal build --secret id=GIT_AUTH_TOKEN.elsewhere,env=TOKEN $url/repo.git
-        shoal build -t built --secret id=GIT_AUTH_TOKEN,env=TOKEN --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1 $url/repo.git#v1
-        within 'test -e /app/.git/refs/tags/v1 && ! grep -ri -e hush -e authorization /app'
-        fails 'use true or false' shoal build "$url/repo.git?submodules=yes"
-        fails 'not its checksum' shoal build --secret id=GIT_AUTH_TOKEN,env=TOKEN "$url/repo.git?checksum=000000000"
-        steps "ADD $url/repo.git /r" "ADD $url/file /"
-        fails 401 build --secret id=GIT_AUTH_HEADER.127.0.0.1:8000,env=HEADER
-        build --secret id=GIT_AUTH_TOKEN,env=TOKEN --secret id=HTTP_AUTH_HEADER_127.0.0.1,env=HEADER
-        is 'text Dockerfile' within 'cat /file; ls -A /r'
-    "#,
-    );
+    scene(script!("builds.sh", "logins_by_secrets"));
 }
 
 /// The server has a mount namespace of its own, in which root's home is in the test's directory.
 #[test]
 fn root_add_clones_over_ssh_with_the_clients_agent() {
-    scene(
-        r#"
-        export GIT_CONFIG_GLOBAL=/dev/null; top=${PWD%/*}
-        mkdir -p $top/home/.ssh $top/repo; echo cloned >$top/repo/file
-        (cd $top/repo; git init -q; git add .; git -c user.name=a -c user.email=a@b commit -qm a)
-        ssh-keygen -q -t ed25519 -N '' -f $top/key; cp $top/key.pub $top/home/.ssh/authorized_keys
-        dropbearkey -t ed25519 -f $top/host; echo root:x:0:0::$top/home:/bin/sh >$top/passwd
-        unshare -m sh -c "mount --bind $top/passwd /etc/passwd && exec /usr/sbin/dropbear -FEs -r $top/host -P $top/pid -p 127.0.0.1:2222" >$top/log 2>&1 &
-        server=$!; ssh-agent -D -a $top/agent >/dev/null 2>&1 &
-        trap "kill $server $!" EXIT; export SSH_AUTH_SOCK=$top/agent
-        soon eval "test -S $top/agent && ssh-keyscan -p 2222 127.0.0.1 2>/dev/null | grep -q ed25519"
-        steps "ADD ssh://root@127.0.0.1:2222$top/repo /r"
-        fails 'build with `--ssh default`' build
-        fails 'Permission denied' build --ssh default
-        ssh-add -q $top/key; build --ssh default; is cloned within 'cat /r/file'
-    "#,
-    );
+    scene(script!("builds.sh", "clone_over_ssh"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{HOST, crash, on_host, play};
 use crate::harness::flow::netd_pid;
-use crate::harness::with_hosts;
+use crate::harness::{script, with_hosts};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -21,7 +21,7 @@ fn root_names_and_ports_outlive_the_daemon_netd_and_a_flushed_firewall() {
         on_host(
             test,
             r#"
-            fails 'allocated by container web' inside true -p 8000:80
+            refused 'allocated by container web' inside true -p 8000:80
             has 10.5.0.3 inside 'wget -qO- web/cgi-bin/who' --network net
             "#,
         )
@@ -35,7 +35,7 @@ fn root_restored_containers_announce_their_addresses() {
         let start = r#"
             docker network create --subnet 10.5.0.0/24 -o com.docker.network.bridge.name=lan net
             serve web --network net --mac-address 02:00:00:00:00:01
-            fails 'is already attached to network net' docker network connect net web
+            refused 'is already attached to network net' docker network connect net web
             "#;
         on_host(test, start).await;
         crash(test, "ip neigh replace 10.5.0.2 dev lan lladdr 02:00:00:00:00:02 nud stale", "")
@@ -74,35 +74,13 @@ fn root_daemon_settings_shape_the_networks() {
         let flags = "--bip 10.9.0.1/16 --fixed-cidr 10.9.9.0/24 --default-gateway 10.9.0.9 --mtu 1400 --ipv6 \
                      --fixed-cidr-v6 fd09::/64 --dns 10.9.0.53 --ip 127.0.0.1 --default-address-pool base=10.8.0.0/16,size=26";
         crash(test, "", flags).await;
-        on_host(test, r#"
-            serve web -p 8000:80 --add-host gate:host-gateway
-            is web get host 10.9.9.0; is web get host [fd09::2]; is 127.0.0.1:8000 docker port web 80
-            has 'via 10.9.0.9' at web ip route; has 'mtu 1400' at web ip link; is '' ip route show 172.17.0.0/16
-            has 10.9.0.53 docker exec web cat /etc/resolv.conf
-            is '10.9.0.1 gate fd09::1 gate' docker exec web grep gate /etc/hosts
-            docker network create net; has 10.8.0.2/26 inside 'ip addr' --network net
-            "#).await;
+        on_host(test, script!("daemons.sh", "daemon_settings")).await;
     });
 }
 
 #[test]
 fn root_daemons_side_by_side_share_no_subnet_and_leave_no_bridge() {
-    play(
-        r#"
-        subnets() { ip -4 route show root 172.16.0.0/12 | cut -d' ' -f1 | sort -u | wc -l; }
-        for n in 1 2 3; do
-            "$0" daemon --data-root $PWD/d$n --run-root $PWD/r$n --socket $PWD/$n.sock --cgroup-parent $PARENT/$n >$n.log 2>&1 &
-            eval pid$n=$!
-        done
-        for n in 1 2 3; do soon docker -H unix://$PWD/$n.sock ps; done
-        for n in 2 3; do docker -H unix://$PWD/$n.sock network create net; done
-        is 6 subnets
-        kill $pid1; kill -9 $pid2 $pid3; wait; is 5 subnets
-        # The third may come back, so its own network stays.
-        rm -r d2; docker network create net; is 3 subnets
-        is 2 sh -c 'nft list tables ip | wc -l'
-        "#,
-    );
+    play(script!("daemons.sh", "daemons_side_by_side"));
 }
 
 #[test]
@@ -116,7 +94,7 @@ fn root_disconnect_that_a_crash_cuts_short_is_undone() {
         // The change waits for netd after the interface is gone, and before it is recorded.
         let netd = Pid::from_raw(netd_pid(test.cluster().host(HOST).unwrap()));
         kill(netd, Signal::SIGSTOP).unwrap();
-        let halfway = "(docker network disconnect a web) >log 2>&1 & soon fails exist at web ip link show eth0";
+        let halfway = "(docker network disconnect a web) >log 2>&1 & soon refused exist at web ip link show eth0";
         on_host(test, halfway).await;
         let host = test.cluster_mut().host_mut(HOST).unwrap();
         host.kill_daemon().await.unwrap();

@@ -68,7 +68,7 @@ registry() {
     shoal save -o busybox.saved busybox
     skopeo copy -q --dest-tls-verify=false --dest-creds admin:first docker-archive:busybox.saved docker://127.0.0.1:8087/busybox
     deploy PASSWORD=second
-    fails 401 get -u admin:first 127.0.0.1:8087/v2/_catalog
+    refused 401 get -u admin:first 127.0.0.1:8087/v2/_catalog
     has busybox get -u admin:second 127.0.0.1:8087/v2/_catalog
 }
 balancer() {

@@ -35,7 +35,7 @@ is '' shoal stack ls --format '{{.Name}}'
 
 # A failed job holds up what depends on it, and runs again with the next deployment.
 touch out/broken
-fails 'service shop_web: not deployed: it depends on shop_migrate' deploy
+refused 'service shop_web: not deployed: it depends on shop_migrate' deploy
 rm out/broken
 deploy -c - <extra.yaml
 is 'db migrate web' cat out/order
@@ -47,7 +47,7 @@ deploy -d
 is "$before" state
 echo 'services: {web: {deploy: {replicas: 2}}, zz: {image: busybox, hostname: "a b"}}' >extra.yaml
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-fails 'extra.yaml:1: service `shop_zz`' deploy -c extra.yaml
+refused 'extra.yaml:1: service `shop_zz`' deploy -c extra.yaml
 echo KEY=two >.env
 has 'secret shop_key: new version' deploy --plan
 has 'replace   shop_web.1' deploy --plan
@@ -64,13 +64,13 @@ is 'shop_db shop_migrate shop_web' shoal stack services --format '{{.Name}}' sho
 
 echo x | shoal secret create other_key -
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-fails 'compose.yaml:20: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
+refused 'compose.yaml:20: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
 echo 'networks: {default: {internal: true}}' >extra.yaml
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-fails 'network `shop_default` exists and is not `internal`' deploy -c extra.yaml
+refused 'network `shop_default` exists and is not `internal`' deploy -c extra.yaml
 
 shoal stack rm shop
 is other_key shoal secret ls --format '{{.Name}}'
 is '' shoal network ls -q -f label=com.docker.stack.namespace
 is '' shoal ps -q
-fails 'nothing found in stack: shop' shoal stack ps shop
+refused 'nothing found in stack: shop' shoal stack ps shop

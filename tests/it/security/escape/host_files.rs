@@ -97,7 +97,7 @@ mod ci {
             let secret = bait(test).join("secret");
             let spy = format!(
                 "echo watching; while :; do for p in /proc/[0-9]*; do [ -e $p/root{} ] && echo escaped; \
-             done; done",
+                 done; done",
                 secret.display()
             );
             sh(test, "run -d --name box --cap-add SYS_PTRACE busybox", &spy).await;

@@ -1,6 +1,7 @@
 //! Parts of the kernel that all containers share with the host.
 
 use super::{HOST, assert_has, attempt, sh, with_each_cgroup_version, with_host};
+use crate::harness::script;
 
 const WITH_FLOW: &str = concat!("-v ", env!("CARGO_BIN_EXE_flow"), ":/flow:ro busybox");
 
@@ -70,17 +71,7 @@ mod ci {
 
     #[test]
     fn root_proc_and_sys_change_and_show_nothing_of_the_host() {
-        crate::containers::flags::play(
-            r#"
-        is '' inside 'for f in /proc/sysrq-trigger /proc/sys/kernel/modprobe /proc/irq/default_smp_affinity \
-            /sys/kernel/* /sys/power/* /sys/class/mem/null/uevent; do ! true 2>&- >> $f || echo $f; done'
-        is '' inside 'ls /sys/firmware; head -qc 9 /proc/kcore /proc/keys /proc/timer_list /proc/interrupts 2>&- || true'
-        # Both need the right to trace the host's process.
-        fails 'Permission denied' inside 'ls /proc/1/root/' --pid host
-        fails 'Permission denied' inside 'true < /proc/1/mem' --pid host
-        fails 'invalid tmpfs option' inside true --tmpfs /t:rbind
-    "#,
-        );
+        crate::harness::on_host::play(script!("kernel.sh", "proc_and_sys"));
     }
 
     #[test]

@@ -118,7 +118,7 @@ mod ci {
             test.shoal(HOST, "run -d --name box busybox sleep 1000").await;
             assert_eq!(sh(test, "exec box", "sleep 1001 & echo hi").await, "hi");
             let script = "trap '' HUP; busybox setsid sh -c 'touch /up; exec sleep 1002' & \
-                      until rm /up 2>&-; do :; done; seq 30000";
+                          until rm /up 2>&-; do :; done; seq 30000";
             for line in ["exec box", "exec -t box"] {
                 assert_eq!(sh(test, line, script).await.lines().count(), 30_000);
             }

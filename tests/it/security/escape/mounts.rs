@@ -2,6 +2,7 @@
 
 use super::Entry::{Change, Dir, File, Link};
 use super::{HOST, assert_has, assert_untouched, attempt, bait, import, sh, with_host};
+use crate::harness::script;
 
 const OPEN_CORE_PATTERN: &str = "true >> /proc/sys/kernel/core_pattern";
 
@@ -146,24 +147,8 @@ mod ci {
         with_host(async |test| {
             let bait = bait(test);
             import(test, "hostile", &[Link("out", bait.to_str().unwrap())]).await;
-            let script = r#"
-            fails 'escapes the base' inside true --mount type=image,src=hostile,dst=/i,image-subpath=out
-            mkdir empty
-            inside "cd /v; mkdir dir; busybox ln -s $PWD/bait link; busybox ln -s .. up; busybox ln -s $PWD/empty fill" -v vol:/v
-            for path in link link/secret up fill; do
-                fails 'escapes the base' inside true --mount src=vol,dst=/etc,volume-subpath=$path
-            done
-            rmdir empty
-            fails 'relative path within the volume' inside true --mount src=vol,dst=/v,volume-subpath=dir/../..
-            shoal create --name still --mount src=vol,dst=/v,volume-subpath=link busybox true
-            fails 'escapes the base' shoal cp still:/v/secret stolen
-            fails 'escapes the base' shoal cp hostile.tar still:/v
-            shoal run -d -v vol:/v -w /v busybox sh -c \
-                'while :; do for name in dir link; do busybox mv -T $name x; busybox mv -T x $name; done; done'
-            for round in $(seq 20); do
-                inside 'rm -f /v/secret' --mount src=vol,dst=/v,volume-subpath=x || true
-            done"#;
-            crate::containers::flags::on_host(test, script).await;
+            let script = script!("mounts.sh", "hostile_subpaths");
+            crate::harness::on_host::on_host(test, script).await;
             assert_untouched(&bait);
         });
     }

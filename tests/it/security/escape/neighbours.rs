@@ -2,7 +2,7 @@
 
 use super::{HOST, attempt, sh, with_host};
 use crate::harness::spaces::Space;
-use crate::harness::{SOON, TestCluster, with_cluster};
+use crate::harness::{SOON, TestCluster, script, with_cluster};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, bind, send, socket};
 use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::os::fd::AsRawFd as _;
@@ -144,18 +144,6 @@ mod ci {
     /// With another start time in the shim's record, the first process looks like a stranger that was given the same id.
     #[test]
     fn root_namespaces_of_a_process_with_a_reused_id_are_not_joined() {
-        crate::harness::host_script::play(
-            r#"
-        up --data-root "$PWD/data"
-        docker run -d --name box --ipc shareable busybox sleep 600
-        record=$(grep -rl --include state.json init_start_ticks data); cp "$record" true-record
-        sed -i -E 's/("init_start_ticks": ?)[0-9]+/\11/' "$record"
-        refused 'non running container' docker run --rm --network container:box busybox true
-        refused 'is not running' docker run --rm --pid container:box busybox true
-        refused 'is not running' docker run --rm --ipc container:box busybox true
-        mv true-record "$record"
-        docker run --rm --network container:box --pid container:box --ipc container:box busybox true
-        docker rm -f box; down"#,
-        );
+        crate::harness::host_script::play(script!("neighbours.sh", "reused_process_id"));
     }
 }

@@ -3,11 +3,10 @@
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 . "${0%/*}/lib.sh"
 
-started=()
-trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal audit -n 25; shoal audit status; tail -n 5 servers.err; } >&2
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal audit -n 25; shoal audit status; tail -n 5 servers.log; } >&2
     kill ${started[*]} 2>/dev/null; exit $failed' EXIT
-background() { nsenter --net="$NETNS/manager1" "$@" >>servers.err 2>&1 8>&- 9<&- & started+=($!); }
-touch servers.err
+background_in=(nsenter --net="$NETNS/manager1")
+touch servers.log
 journals=$HOSTS/manager1/data/audit
 # `told FLAG…` prints the matching records. Whether a request takes long enough for `begun` depends on the machine.
 told() { shoal audit -n 10000 --format '{{if ne .Outcome "begun"}}{{or .User "-"}} {{.Action}} {{or .Object "-"}} {{.Outcome}}{{end}}' "$@"; }
@@ -39,9 +38,9 @@ module(load="imtcp") input(type="imtcp" address="127.0.0.1" port="514")
 template(name="line" type="string" string="%pri-text% %hostname% %app-name% %msg%\n")
 action(type="omfile" file="$PWD/syslog" template="line")
 END
-collect() { background ./collector -n -iNONE -f "$PWD/rsyslog.conf"; collector=$!; }
+collect() { background servers ./collector -n -iNONE -f "$PWD/rsyslog.conf"; collector=$!; }
 collect
-background python3 "${0%/*}/../../harness/alert_receiver.py"
+background servers python3 "${0%/*}/../../harness/alert_receiver.py"
 shoal audit send tcp://127.0.0.1:514
 shoal audit send - <<<"http://me:marker-of-url@${port_address%:*}:9000/hook/marker-of-path" >hook.key
 refused 'exists already' shoal audit send udp://127.0.0.1
@@ -151,12 +150,12 @@ is 404 as ci status_of '/services/a%0A%1B%5B2Jb' -X DELETE
 is 'a �[2Jb' field '{{.Object}}' --user ci
 
 # A follower sees new records. Stopping is recorded, and so are changes of users while it lasts.
-background "$SHOAL" --host "$DOCKER_HOST" audit --follow --kind log
+background servers "$SHOAL" --host "$DOCKER_HOST" audit --follow --kind log
 shoal audit stop
 docker network create unseen
 shoal token rm watcher
 shoal audit start
-soon grep -q 'root .* start recording .* ok' servers.err
+soon grep -q 'root .* start recording .* ok' servers.log
 is '' told --object unseen
 has 'root remove token watcher ok' told --object watcher
 has 'root stop recording - ok root start recording - ok' eval 'one_line "$(told --kind log)"'

@@ -1,14 +1,13 @@
 # shellcheck shell=bash
 # Providers of OpenID Connect on manager1's loopback, with certificates from an authority of their own.
+# shellcheck source-path=SCRIPTDIR/..
 . "${BASH_SOURCE%/*}/../lib.sh"
 repository=$(realpath "${BASH_SOURCE%/*}/../../../../..")
 unset HTTPS_PROXY https_proxy ALL_PROXY all_proxy
 
-started=()
 # shellcheck disable=SC2154 # The trap assigns it.
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || tail -n 20 ./*.log >&2; kill "${started[@]}" 2>/dev/null; exit $failed' EXIT
-# `background NAME COMMAND…` runs a command until the story ends, with its output in NAME.log.
-background() { nsenter --net="$NETNS/manager1" "${@:2}" >"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
+background_in=(nsenter --net="$NETNS/manager1")
 ask_provider() { remote curl -fsS --cacert provider-ca.pem "$@"; }
 
 new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
