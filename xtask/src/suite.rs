@@ -44,6 +44,15 @@ impl Tests {
         Self::in_module("long")
     }
 
+    /// The tests whose tool can't be installed on this machine. nextest counts them as skipped.
+    fn impossible_here() -> Self {
+        let version = output(Command::new("/usr/bin/docker").arg("--version"));
+        if version.is_ok_and(|version| !version.contains(" 20.10.")) {
+            return Self::named(&["root_docker_20_"]);
+        }
+        Self("none()".to_owned())
+    }
+
     /// The tests that have a module of this name anywhere in their path.
     fn in_module(name: &str) -> Self {
         Self(format!("test(/(^|::){name}::/)"))
@@ -99,6 +108,7 @@ impl Suite {
     fn nextest(&self, verb: &str, tests: &Tests) -> Result<Command> {
         let mut command = nextest(verb)?;
         command.args(["--cargo-profile", "test", "--workspace", "--bins", "--tests"]);
+        let tests = tests.without(&Tests::impossible_here());
         command.arg("--filterset").arg(&tests.0).env(UNWIND.0, UNWIND.1);
         Ok(command)
     }

@@ -171,10 +171,7 @@ fn devices() {
             container_path: "/dev/mine".to_owned(),
             permissions: "w".to_owned(),
         }];
-        if !std::path::Path::new("/dev/kmsg").exists() {
-            println!("skipped in part: there is no /dev/kmsg to share");
-            return site.close(engine).await;
-        }
+        assert!(std::path::Path::new("/dev/kmsg").exists(), "this test needs /dev/kmsg");
         let (_, _, output) = run(&engine, config.clone()).await;
         // Its two outputs have no order among each other.
         for words in ["read 1\n", "written\n"] {

@@ -29,7 +29,7 @@ async fn a_container_is_born_in_its_group_with_its_devices_frozen_and_removed() 
         "grep ^0: /proc/self/cgroup; ls /sys/fs/cgroup | grep -c cgroup.procs; \
          mknod /mem c 1 1 && head -c 1 /mem 2>&1; head -c 1 /dev/zero | wc -c; sleep 1000",
     );
-    let Some(root) = unified() else { return };
+    let root = unified().expect("this test needs control groups of the second generation");
     let handle = fixture.spawn().await;
     let group = root.join("shoal-tests").join(&fixture.name);
     let pids = || std::fs::read_to_string(group.join("cgroup.procs")).unwrap();

@@ -1,9 +1,7 @@
 # shellcheck shell=bash
 # Clients from 23 on leave BuildKit to buildx, so this scene takes Debian's.
-if [[ $(/usr/bin/docker --version) != *' 20.10.'* ]]; then
-    echo 'skipped: /usr/bin/docker is not 20.10' >&2
-    exit
-fi
+# xtask skips the scene where that is another version.
+has ' 20.10.' /usr/bin/docker --version
 . "${scenes:?}/building.sh"
 export DOCKER_BUILDKIT=1
 build() { /usr/bin/docker build --progress plain "$@"; }
