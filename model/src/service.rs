@@ -102,6 +102,21 @@ impl Canary {
 }
 
 impl UpdateStatus {
+    /// The message of an update that a failure has paused begins so. It is stored, and frozen.
+    pub const PAUSED: &str = "update paused: ";
+    /// The message of an update that a failure has rolled back begins so. Frozen too.
+    pub const ROLLED_BACK: &str = "update rolled back: ";
+
+    /// The message without [`Self::PAUSED`].
+    pub fn why_paused(&self) -> &str {
+        self.message.trim_start_matches(Self::PAUSED)
+    }
+
+    /// The message without [`Self::ROLLED_BACK`].
+    pub fn why_rolled_back(&self) -> &str {
+        self.message.trim_start_matches(Self::ROLLED_BACK)
+    }
+
     /// An update that begins.
     pub fn updating(started_at: Timestamp) -> Self {
         Self {

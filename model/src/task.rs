@@ -305,6 +305,8 @@ impl TaskStatus {
     pub const READY_AGAIN: &str = "ready again";
     /// The message of a task that can't start before a manager has sent its files. Frozen too.
     pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
+    /// The error of a task that runs and does not serve begins so. Frozen too.
+    pub const UNREADY_BECAUSE: &str = "not ready: ";
 
     /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is still starting.
     pub fn has_had_no_fault(&self) -> bool {

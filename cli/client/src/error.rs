@@ -3,7 +3,7 @@
 use crate::program::{has_server, with_own_hints};
 use hyper::StatusCode;
 use shoal_model::error::chain;
-use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::{ErrorCode, NO_SUCH_ROUTE};
 use std::process::ExitCode;
 
 /// Exit code of a command that SIGINT ended, as shells have it.
@@ -122,7 +122,7 @@ impl CliError {
     /// Says what it means that a daemon lacks a route of `/shoal/v1`. The code stays, so that a command can fall back.
     pub(crate) fn explain_missing_route(mut self) -> Self {
         if let Self::Daemon { code: ErrorCode::NotFound, message, .. } = &mut self
-            && message == "page not found"
+            && message == NO_SUCH_ROUTE
         {
             "it is too old for this command: upgrade it, or use the `shoal` of its own version"
                 .clone_into(message);

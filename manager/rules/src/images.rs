@@ -47,6 +47,13 @@ pub enum ImageRefusal {
     Withdrawn { repository: String, stack: String },
 }
 
+impl ImageRefusal {
+    /// Whether an admin can lift it by an allowance.
+    pub(crate) const fn has_remedy(&self) -> bool {
+        matches!(self, Self::Unpinned { .. } | Self::Withdrawn { .. })
+    }
+}
+
 /// Checks that a service of `stack` may name `image`. The caller must also get the [`proof`] of a new spec.
 pub(crate) fn check(state: &State, stack: &str, image: &str) -> Result<(), ImageRefusal> {
     proof(state, stack, image).map(drop)

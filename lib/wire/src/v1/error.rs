@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 /// Carries the [`ErrorCode`] of every failed request, also on Docker's routes, whose bodies stay as Docker has them.
 pub const ERROR_CODE_HEADER: &str = "shoal-error-code";
 
+/// Docker's message for a route that does not exist. It is frozen, because nothing else tells a
+/// client that an older daemon lacks the route, and not the object.
+pub const NO_SUCH_ROUTE: &str = "page not found";
+
 /// The body of a failed request. Its names are in lower case, so that a reader of Docker's errors finds `message`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Error {

@@ -45,5 +45,5 @@ pub mod watch;
 mod word;
 
 pub use endpoint::{Binary, DockerObject, Endpoint, Lines, Method, Operation, PREFIX};
-pub use error::{ERROR_CODE_HEADER, Error, ErrorCode};
+pub use error::{ERROR_CODE_HEADER, Error, ErrorCode, NO_SUCH_ROUTE};
 pub use word::word;

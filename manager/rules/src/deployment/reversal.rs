@@ -11,6 +11,7 @@ use crate::{Failure, progress, rollback, service};
 use shoal_model::control::Phase;
 use shoal_model::history::{self, Rollout, SpecVersion};
 use shoal_model::schedule::RunState;
+use shoal_model::service::UpdateStatus;
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
     Deployment, DeploymentState, Fate, Member, MemberChange, Reversal, Role, Stack, Stage,
@@ -238,11 +239,12 @@ pub fn way_back(
     let (rollout, message) =
         match deployment.reversal.as_ref().and_then(|reversal| reversal.cause.as_ref()) {
             Some(cause) if *cause == member.name => {
-                (Rollout::Failed, format!("update rolled back: {}", failure(member)))
+                (Rollout::Failed, format!("{}{}", UpdateStatus::ROLLED_BACK, failure(member)))
             }
-            Some(cause) => {
-                (Rollout::Failed, format!("update rolled back: `{cause}` of its stack has failed"))
-            }
+            Some(cause) => (
+                Rollout::Failed,
+                format!("{}`{cause}` of its stack has failed", UpdateStatus::ROLLED_BACK),
+            ),
             None => (Rollout::Unfinished, "the deployment of its stack was aborted".to_owned()),
         };
     let target = rollback::target(state, service, old, number);

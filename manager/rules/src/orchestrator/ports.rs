@@ -4,7 +4,7 @@ use super::places::is_live;
 use crate::Moment;
 use crate::defaults::route_ports;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::{Service, ServiceSpec, Task, TaskState};
+use shoal_model::{Service, ServiceSpec, Task, TaskState, TaskStatus};
 use shoal_store::State;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ pub(super) fn waited(state: &State, task: &Task, now: Moment) -> Option<Duration
 /// Says that the task has not opened its port in time, and what to do. `None` if that is not so.
 pub fn missed_port(state: &State, service: &Service, task: &Task, now: Moment) -> Option<String> {
     let deadline = deadline(&service.spec)?;
-    let why = task.status.err.trim_start_matches("not ready: ");
+    let why = task.status.err.trim_start_matches(TaskStatus::UNREADY_BECAUSE);
     (waited(state, task, now)? >= deadline).then(|| {
         format!(
             "`{}` does not serve after {deadline:?}: {why}. Check the port of the route; if the \

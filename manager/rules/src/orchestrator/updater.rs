@@ -371,7 +371,7 @@ fn paused(service: &Service, status: &UpdateStatus, why: &str) -> StoreAction {
     let (state, message) = if status.state.is_rollback() {
         (UpdateState::RollbackPaused, format!("{}; the rollback paused: {why}", status.message))
     } else {
-        (UpdateState::Paused, format!("update paused: {why}"))
+        (UpdateState::Paused, format!("{}{why}", UpdateStatus::PAUSED))
     };
     with_status(service, UpdateStatus { state, message, ..*status })
 }
@@ -387,7 +387,7 @@ fn rolled_back(
     let mut actions = allocator::service::fill(inputs.state, &mut service)?;
     service.previous_spec = None;
     service.spec_version += 1;
-    let message = format!("update rolled back: {why}");
+    let message = format!("{}{why}", UpdateStatus::ROLLED_BACK);
     service.update_status = Some(UpdateStatus::rolling_back(inputs.now.wall, message));
     actions.push(StoreAction::Update(Object::Service(Box::new(service))));
     Ok(actions)

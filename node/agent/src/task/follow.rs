@@ -43,7 +43,7 @@ impl Driver {
         match unready {
             Some(reason) if reason.is_empty() => {}
             Some(reason) => {
-                self.status.err = format!("not ready: {reason}");
+                self.status.err = format!("{}{reason}", TaskStatus::UNREADY_BECAUSE);
                 self.unready = Some(reason);
             }
             None => {

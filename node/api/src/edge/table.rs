@@ -18,8 +18,8 @@ use futures_util::future::BoxFuture;
 use http::Method;
 use schemars::{Schema, SchemaGenerator};
 use shoal_buildkit::grpc::Connection;
-use shoal_wire::v1::Operation;
 use shoal_wire::v1::limit::LIMIT_HEADER;
+use shoal_wire::v1::{NO_SUCH_ROUTE, Operation};
 use std::sync::Arc;
 
 type Answer = dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync;
@@ -208,5 +208,5 @@ async fn unknown(method: Method) -> Response {
     if method == Method::OPTIONS {
         return ().into_response();
     }
-    ApiError::not_found("page not found").into_response()
+    ApiError::not_found(NO_SUCH_ROUTE).into_response()
 }

@@ -47,6 +47,8 @@ pub(crate) struct Check<'a> {
     pub(super) place: String,
     pub(super) subject: String,
     pub(super) refusals: Vec<String>,
+    /// Whether one of them names a command with which an admin can lift it.
+    has_remedy: bool,
     /// Specs that the stack had until now. Their routes and ports need no grant, unless another stack has them.
     pub(super) inherited: Vec<&'a ServiceSpec>,
     /// Set for an automatic rollback: the refusals of the spec that it leaves, which are no reason to stay with that.
@@ -74,6 +76,7 @@ impl<'a> Check<'a> {
             place: String::new(),
             subject: String::new(),
             refusals: Vec::new(),
+            has_remedy: false,
             inherited: Vec::new(),
             tolerated: None,
             neighbours: Neighbours::new(state, stack),
@@ -106,7 +109,7 @@ impl<'a> Check<'a> {
     /// A last line for a preview, because the commands in its refusals would not help the next one.
     fn for_all_previews(&self) -> Option<String> {
         let Occasion::Request(access) = self.occasion else { return None };
-        if !self.is_preview || !self.refusals.iter().any(|line| line.contains("an admin can run")) {
+        if !self.is_preview || !self.has_remedy {
             return None;
         }
         let grants = access.grants().iter().filter(|grant| grant.role == Role::Deployer);
@@ -135,6 +138,19 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Like [`Self::refuse`], for a problem that names the command with which an admin lifts it.
+    pub(super) fn refuse_with_remedy(&mut self, field: &str, problem: impl Display) {
+        let before = self.refusals.len();
+        self.refuse(field, problem);
+        self.has_remedy |= self.refusals.len() > before;
+    }
+
+    /// Takes back the refusals so far, and lets them pass from now on.
+    pub(super) fn tolerate_refusals(&mut self) {
+        self.tolerated = Some(std::mem::take(&mut self.refusals));
+        self.has_remedy = false;
+    }
+
     /// Refuses what no grant and no allowance opens. `what` completes "only an admin can".
     pub(super) fn admins_only(&mut self, is_set: bool, field: &str, what: impl Display) {
         if is_set {
@@ -147,13 +163,13 @@ impl<'a> Check<'a> {
         if !self.allowed.contains(&entry) {
             let stack = self.stack;
             let hint = format!("an admin can run `shoal stack allow {stack} {entry}`");
-            self.refuse(field, format_args!("{problem}: {hint}"));
+            self.refuse_with_remedy(field, format_args!("{problem}: {hint}"));
         }
     }
 
     pub(super) fn require_grant(&mut self, field: &str, granted: Result<(), MissingGrant>) {
         if let Err(missing) = granted {
-            self.refuse(field, missing.reason());
+            self.refuse_with_remedy(field, missing.reason());
         }
     }
 

@@ -181,7 +181,11 @@ impl Check<'_> {
         if !self.is_stored()
             && let Err(why) = images::check(self.state, self.stack, image)
         {
-            self.refuse(field, why);
+            if why.has_remedy() {
+                self.refuse_with_remedy(field, why);
+            } else {
+                self.refuse(field, why);
+            }
         }
     }
 

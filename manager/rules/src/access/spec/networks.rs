@@ -234,7 +234,10 @@ impl Check<'_> {
             None => {
                 let stack = self.stack;
                 let hint = format!("an admin can run `shoal stack allow {stack} --network NAME`");
-                self.refuse(FIELD, format_args!("the stack has no network `{id}`: {hint}"));
+                self.refuse_with_remedy(
+                    FIELD,
+                    format_args!("the stack has no network `{id}`: {hint}"),
+                );
             }
         }
     }

@@ -19,7 +19,7 @@ impl<'a> Check<'a> {
         self.inherits(vec![earlier]);
         self.tolerated = Some(Vec::new());
         self.service(present);
-        self.tolerated = Some(std::mem::take(&mut self.refusals));
+        self.tolerate_refusals();
         self.service(earlier);
     }
 
