@@ -6,9 +6,14 @@
 use crate::codec::Added;
 use crate::error::{printable, printable_bytes};
 use crate::quote::{Quote, with_quote};
-use crate::{CertificateId, ContainerId, Meta, NodeId, ServiceId, Timestamp, VolumeId, level};
+use crate::route::{RouteKey, RouteSpec};
+use crate::sentence::Sentence;
+use crate::{
+    CertificateId, ContainerId, Meta, Node, NodeId, ServiceId, TaskId, Timestamp, VolumeId, level,
+};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The most characters of [`Condition::reason`], and of [`Condition::quote`].
@@ -42,6 +47,49 @@ pub struct Condition {
     /// One line about the latest release of its stack, if that has a name.
     #[serde(default, with = "Added::<9, 305>")]
     pub release: Option<String>,
+    /// `None` if no cause is known that other conditions could share, and below feature level 10.
+    #[serde(default, with = "Added::<10, 1>")]
+    pub cause: Option<Cause>,
+    /// `None` in an alert, and in what was stored below feature level 10.
+    #[serde(default, with = "Added::<10, 2>")]
+    details: Option<Box<ConditionDetails>>,
+}
+
+/// The first known link of the chain that has led to a condition.
+///
+/// Conditions with equal causes are one problem. If an application crashes because its database
+/// waits for a dead node, then the conditions of all three have the cause `NodeDown`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Cause {
+    NodeDown(NodeId),
+    /// A drain is no condition itself, so only its effects have this cause.
+    NodeDrained(NodeId),
+    MeshPathBroken,
+    /// No replica of the service serves, and no node is to blame.
+    ServiceDown(ServiceId),
+    /// The update of this service has failed, perhaps with the deployment of its whole stack.
+    UpdateFailed(ServiceId),
+}
+
+/// Something that a condition is about beside its subject, whether its reason names it or not.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Involved {
+    Node(NodeId),
+    Route(RouteKey),
+    /// The subject's routes to this port of its tasks.
+    RoutesToPort(u16),
+    /// Every route of the subject.
+    AllRoutes,
+    /// The task whose log the command reads.
+    LogOf(TaskId),
+}
+
+/// The values behind the texts of a condition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct ConditionDetails {
+    reason: Sentence,
+    command: Sentence,
+    involved: BTreeSet<Involved>,
 }
 
 /// How much a condition matters.
@@ -190,6 +238,22 @@ impl Condition {
     /// A condition without a stack, with its texts cut to their bounds and free of control characters.
     ///
     /// Everybody gets `reason`, so it has only Shoal's own words, names and numbers. See [`Self::quoting`].
+    pub fn worded(
+        kind: ConditionKind,
+        subject: (Subject, &str),
+        severity: Severity,
+        since: Timestamp,
+        reason: &Sentence,
+        command: &Sentence,
+    ) -> Self {
+        let plain =
+            Self::new(kind, subject, severity, since, &reason.to_string(), &command.to_string());
+        let [reason, command] = [reason, command].map(|text| text.printable(REASON_CHARS_MAX));
+        let details = ConditionDetails { reason, command, involved: BTreeSet::new() };
+        Self { details: Some(Box::new(details)), ..plain }
+    }
+
+    /// Like [`Self::worded`], for an alert or for a node's own condition, which have only texts.
     pub fn new(
         kind: ConditionKind,
         (subject, name): (Subject, &str),
@@ -210,7 +274,72 @@ impl Condition {
             command: printable(command, REASON_CHARS_MAX),
             quote: Some(Quote::default()),
             release: None,
+            cause: None,
+            details: None,
         }
+    }
+
+    /// Adds what a condition from [`Self::worded`] is about beside its subject.
+    #[must_use]
+    pub fn involving(mut self, objects: impl IntoIterator<Item = Involved>) -> Self {
+        if let Some(details) = &mut self.details {
+            details.involved.extend(objects);
+        }
+        self
+    }
+
+    /// The condition with its finished texts and its cause, but without its sentences and objects.
+    #[must_use]
+    pub fn without_details(self) -> Self {
+        Self { details: None, ..self }
+    }
+
+    /// The condition with the texts that `word` makes for one reader. It must not be stored.
+    #[must_use]
+    pub fn reworded(&self, word: impl Fn(&Sentence) -> String) -> Self {
+        let unmarked = |text: &str| word(&Sentence::unmarked(text));
+        let (reason, command) = match &self.details {
+            Some(details) => (word(&details.reason), word(&details.command)),
+            None => (unmarked(self.reason()), unmarked(&self.command)),
+        };
+        let quote = Some(Quote::new(unmarked(self.texts().1)));
+        Self { reason, command, quote, ..self.clone() }
+    }
+
+    /// Whether a condition of the cluster involves this node.
+    pub fn involves_node(&self, node: &Node) -> bool {
+        match &self.details {
+            Some(details) => details.involved.contains(&Involved::Node(node.id)),
+            None => level_9::names_node(self.reason(), node),
+        }
+    }
+
+    /// Whether a condition of a service involves `route`, which is one of `all` its routes.
+    pub fn involves_route<'a>(
+        &self,
+        route: &RouteSpec,
+        all: impl Iterator<Item = &'a RouteSpec>,
+    ) -> bool {
+        let Some(details) = &self.details else {
+            let is_by_port = self.kind == ConditionKind::RouteUnanswered;
+            let alike = all
+                .filter(|other| other.key == route.key || (is_by_port && other.port == route.port));
+            return level_9::covers_any(self.reason(), alike);
+        };
+        details.involved.iter().any(|object| match object {
+            Involved::Route(key) => *key == route.key,
+            Involved::RoutesToPort(port) => *port == route.port,
+            Involved::AllRoutes => true,
+            Involved::Node(_) | Involved::LogOf(_) => false,
+        })
+    }
+
+    /// The one task whose log the command reads.
+    pub fn log_task(&self) -> Option<TaskId> {
+        self.details.as_ref()?.involved.iter().find_map(|object| match object {
+            Involved::LogOf(id) => Some(*id),
+            _ => None,
+        })
     }
 
     /// Names the latest release of the subject's stack.
@@ -232,7 +361,10 @@ impl Condition {
 
     /// The form in which a cluster with this feature level stores it. Below level 9 there is only one text.
     #[must_use]
-    pub fn for_level(self, feature_level: u32) -> Self {
+    pub fn for_level(mut self, feature_level: u32) -> Self {
+        if feature_level < level::V0_3 {
+            (self.cause, self.details) = (None, None);
+        }
         if feature_level >= level::V0_2 {
             return self;
         }
@@ -325,10 +457,31 @@ impl fmt::Display for ConditionKind {
     }
 }
 
+/// Below feature level 10 the reason is the only record of a condition's objects. These functions
+/// read that format, as the managers of 0.2.0 in the same cluster do.
+mod level_9 {
+    use crate::Node;
+    use crate::route::RouteSpec;
+
+    /// A long list is cut, and may then stand for any node.
+    pub(super) fn names_node(reason: &str, node: &Node) -> bool {
+        reason.contains(&format!("`{}`", node.display_name())) || reason.contains("` and ")
+    }
+
+    /// The reason about a canary names no route, and covers all.
+    pub(super) fn covers_any<'a>(
+        reason: &str,
+        mut routes: impl Iterator<Item = &'a RouteSpec>,
+    ) -> bool {
+        !["route `", "routes `"].iter().any(|word| reason.contains(word))
+            || routes.any(|route| reason.contains(&format!("`{}`", route.key)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
+    use crate::{codec, testing};
 
     #[test]
     fn the_quote_stays_apart_from_the_reason_at_every_feature_level() {
@@ -346,5 +499,59 @@ mod tests {
             assert_eq!(stored.line(), "a: b has failed: hunter2: denied");
             assert_eq!(stored.without_quote().line(), shown);
         }
+    }
+
+    #[test]
+    fn the_cause_and_the_objects_are_stored_from_level_10_on() {
+        let mut made = saying("it fails").involving([Involved::Route(route("a.test").key)]);
+        made.cause = Some(Cause::NodeDown(NodeId::MIN));
+        for feature_level in [level::BASELINE, level::V0_2, level::V0_3] {
+            let written = made.clone().for_level(feature_level);
+            let bytes = codec::encode_at(feature_level, &written).unwrap();
+            let stored: Condition = codec::decode(&bytes).unwrap();
+            assert_eq!(stored, written, "the leader would write it again and again");
+            assert_eq!(stored == made, feature_level == level::V0_3);
+        }
+    }
+
+    #[test]
+    fn no_wording_changes_what_a_condition_is_about() {
+        let nodes = [1, 2].map(|bits| testing::ready_node(NodeId::from_bits(bits)));
+        let routes = ["a.test", "b.test"].map(route);
+        let misleading = format!("route `b.test` and `{}` are well", nodes[1].display_name());
+        for reason in ["", "route `a.test` fails", &misleading] {
+            let objects = [Involved::Node(nodes[0].id), Involved::Route(routes[0].key.clone())];
+            let made = saying(reason).involving(objects);
+            assert_eq!(nodes.each_ref().map(|node| made.involves_node(node)), [true, false]);
+            let found = routes.each_ref().map(|route| made.involves_route(route, routes.iter()));
+            assert_eq!(found, [true, false]);
+        }
+    }
+
+    #[test]
+    fn a_condition_of_level_9_is_about_the_routes_that_it_names() {
+        let routes = ["a.test", "b.test"].map(route);
+        for (reason, is_about_b) in [("route `a.test` fails", false), ("the canary fails", true)] {
+            let old = saying(reason).for_level(level::V0_2);
+            let found = routes.each_ref().map(|route| old.involves_route(route, routes.iter()));
+            assert_eq!(found, [true, is_about_b]);
+        }
+    }
+
+    fn saying(reason: &str) -> Condition {
+        let subject = (Subject::Service(ServiceId::MIN), "web");
+        let text = Sentence::public(reason);
+        Condition::worded(
+            ConditionKind::RouteFailing,
+            subject,
+            Severity::Warning,
+            Timestamp(0),
+            &text,
+            &text,
+        )
+    }
+
+    fn route(host: &str) -> RouteSpec {
+        RouteSpec::new(host.parse().unwrap(), 80)
     }
 }

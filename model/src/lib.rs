@@ -22,6 +22,7 @@
 //! * `floating` has those addresses, and the orders that nodes get about them.
 //! * `access` holds roles, grants, identities and their credentials.
 //! * `redact` removes what may hold a password from the values that viewers and the read-only socket get.
+//! * `sentence` keeps the names in a text apart from its words, so that they can be hidden.
 //! * `template` expands the placeholders in a spec.
 //! * `indexed_map` is the map in which a node keeps its services and tasks, so that it finds those of one change at once.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
@@ -101,6 +102,7 @@ pub mod route_options;
 pub mod rpc;
 pub mod schedule;
 pub mod secret;
+pub mod sentence;
 pub mod service;
 pub mod session;
 pub mod spec;

@@ -12,8 +12,8 @@ const condition = {
 } as V1["Condition"];
 
 await test("the log of a condition is the one that its command reads", () => {
-  assert.equal(logSource(condition), "abc");
-  assert.equal(logSource({ ...condition, Command: "shoal svc ps abc" }), undefined);
+  assert.equal(logSource({ ...condition, LogTask: "abc" }), "abc");
+  assert.equal(logSource(condition), undefined);
 });
 
 await test("a silence is found by kind, name, stack or pattern", () => {

@@ -4,6 +4,7 @@ use super::allocator::AllocationError;
 use shoal_model::command::Rejection;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::sentence::Sentence;
 use shoal_model::{Node, level};
 use shoal_store::State;
 use shoal_store::consensus::ProposeError;
@@ -14,6 +15,8 @@ use std::error::Error;
 pub struct Failure {
     pub error: RpcError,
     pub effect: Effect,
+    /// The message with its names marked. A caller who is no admin gets it from this.
+    pub sentence: Option<Sentence>,
 }
 
 /// The known effect of a failed attempt.
@@ -31,6 +34,12 @@ impl Failure {
     /// A failure that has had no effect.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         RpcError::new(code, message).into()
+    }
+
+    /// Another object is in the way, which the caller may not be allowed to see.
+    pub fn blocked(sentence: Sentence) -> Self {
+        let plain = Self::precondition(&sentence);
+        Self { sentence: Some(sentence), ..plain }
     }
 
     /// The request itself is wrong.
@@ -61,7 +70,7 @@ impl Failure {
 
 impl From<RpcError> for Failure {
     fn from(error: RpcError) -> Self {
-        Self { error, effect: Effect::None }
+        Self { error, effect: Effect::None, sentence: None }
     }
 }
 
@@ -86,7 +95,7 @@ impl From<ProposeError> for Failure {
             | ProposeError::FeatureLevel { .. }
             | ProposeError::Membership { .. } => Effect::None,
         };
-        Self { error: rpc_error(propose_code(&err), &err), effect }
+        Self { error: rpc_error(propose_code(&err), &err), effect, sentence: None }
     }
 }
 

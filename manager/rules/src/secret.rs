@@ -7,6 +7,8 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::CreateSecret;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{OnChange, Revision, SecretSpec};
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence as _};
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::{Meta, Secret, Service, TaskState, Timestamp, Volume, codec};
 use shoal_store::State;
@@ -19,16 +21,20 @@ const UPDATE_BYTES_MAX: usize = COMMAND_BYTES_MAX - (64 << 10);
 /// Refuses the removal of a secret or config that something needs.
 pub fn check_unused(state: &State, secret: &Secret) -> Result<(), Failure> {
     let id = secret.id;
-    let users: Vec<_> = state.secret_users(id).map(|service| service.spec.name.as_str()).collect();
+    let users: Vec<_> = state.secret_users(id).map(|service| service.to_sentence()).collect();
     if !users.is_empty() {
         let kind = secret.spec.kind;
         let name = &secret.spec.name;
         let is_variable = state.secret_users(id).all(|user| user.spec.task.has_variable_of(id));
         let flag = if is_variable { "secret-env" } else { kind.as_str() };
-        return Err(Failure::precondition(format!(
-            "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{flag}-rm` first",
-            if users.len() == 1 { "" } else { "s" },
-            users.join(", ")
+        return Err(Failure::blocked(sentence!(
+            "{kind} '{name}' is in use by the following service{plural}: {users}; remove it with \
+             `--{flag}-rm` first",
+            kind = Sentence::public(kind),
+            name = Sentence::name(name),
+            plural = if users.len() == 1 { "" } else { "s" },
+            users = Sentence::join(users, ", "),
+            flag
         )));
     }
     if state.is_acme_secret(secret) {
@@ -45,9 +51,13 @@ pub fn check_unused(state: &State, secret: &Secret) -> Result<(), Failure> {
         )));
     }
     if let Some(route) = state.route_secret_users(secret).next() {
-        return Err(Failure::precondition(format!(
-            "{} '{}' is in use by route `{}` of service `{}`: change or remove that route first",
-            secret.spec.kind, secret.spec.name, route.spec.key, route.service.spec.name
+        return Err(Failure::blocked(sentence!(
+            "{kind} '{name}' is in use by route `{key}` of service `{service}`: change or remove \
+             that route first",
+            kind = Sentence::public(secret.spec.kind),
+            name = Sentence::name(&secret.spec.name),
+            key = Sentence::owned(&route.spec.key, route.service.stack()),
+            service = route.service
         )));
     }
     if state.is_traefik_file(secret) {

@@ -122,7 +122,10 @@ struct Change<'a> {
 impl Change<'_> {
     fn alert(&self, state: &State) -> Alert {
         let condition = match self.transition {
-            Transition::Began | Transition::Worsened { .. } => self.condition.clone(),
+            // A receiver gets the whole texts, and the outbox has to fit into one Raft entry.
+            Transition::Began | Transition::Worsened { .. } => {
+                self.condition.clone().without_details()
+            }
             Transition::Ended { .. } => ended(state, self.condition),
         };
         Alert { condition, transition: self.transition }

@@ -1,15 +1,17 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
-use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed};
+use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed_names, volume_argument};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence as _};
 use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
 use shoal_model::volume::{BackupPolicy, Layout, Protection};
 use shoal_model::{Cluster, Timestamp, Volume};
+use shoal_rules::preview;
 use shoal_rules::volumes::changes::has_orphaned_command;
-use shoal_rules::{arguments, preview};
 use std::time::Duration;
 
 /// A backup may begin this long after its time.
@@ -22,9 +24,9 @@ const FIRST_BACKUP_GRACE: Duration = Duration::from_secs(300);
 pub(super) struct Protected<'a> {
     pub(super) about: &'a About,
     /// Such as "volume `data` on `node`".
-    pub(super) what: &'a str,
+    pub(super) what: &'a Sentence,
     /// The command that backs it up.
-    pub(super) command: &'a str,
+    pub(super) command: &'a Sentence,
     /// Whether the node that would make the backup is down.
     pub(super) is_node_down: bool,
 }
@@ -35,8 +37,9 @@ pub(super) fn of_cluster(
     cluster: &Cluster,
 ) -> Vec<Option<Finding>> {
     let Some(policy) = &cluster.backup_policy else { return Vec::new() };
-    let what = "the cluster's state";
-    let state = Protected { about, what, command: "shoal swarm backup", is_node_down: false };
+    let what = &Sentence::public("the cluster's state");
+    let command = &Sentence::public("shoal swarm backup");
+    let state = Protected { about, what, command, is_node_down: false };
     let checks = &cluster.backups.checks;
     vec![
         state.late(&cluster.backups, policy.schedule.as_ref(), inputs.now),
@@ -51,7 +54,7 @@ pub(super) fn of_volume(
     inputs: &Inputs<'_>,
     subject: &Protected<'_>,
     volume: &Volume,
-    argument: &str,
+    argument: &Sentence,
 ) -> Vec<Option<Finding>> {
     let Some(policy) = &volume.policy.backup else { return Vec::new() };
     let backups = &volume.status.backups;
@@ -59,7 +62,11 @@ pub(super) fn of_volume(
         && backups.last_success.is_none()
         && backups.first_tried_at.is_some_and(|at| inputs.now.since(at) < FIRST_BACKUP_GRACE);
     let late = subject.late(backups, policy.schedule.as_ref(), inputs.now).map(|late| {
-        if has_orphaned_command(inputs.state, volume) { subject.orphaned(argument) } else { late }
+        if has_orphaned_command(inputs.state, volume) {
+            subject.orphaned(argument)
+        } else {
+            late.caused_by(inputs.dead_node([volume.node_id]))
+        }
     });
     vec![
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
@@ -89,18 +96,22 @@ pub(super) fn not_backed_up(
         }
         let mut claimants = state.volume_claimants(volume).into_iter();
         let (service, _) = claimants.find(|(_, task)| task.spec.writes(&volume.name))?;
-        Some(service.spec.name.clone())
+        Some(service.to_sentence())
     };
     let service = writer(volume)?;
     let mut namesakes =
         state.nodes().filter_map(|node| state.volume_by_name(node.id, &volume.name));
     namesakes.find(|other| writer(other).is_some()).filter(|first| first.id == volume.id)?;
-    let reason = format!(
-        "service `{service}` writes volume `{}` on {}, and nothing backs that up",
-        volume.name,
-        state.place(volume.node_id)
+    let reason = sentence!(
+        "service `{service}` writes volume `{volume}` on {place}, and nothing backs that up",
+        service,
+        volume,
+        place = Sentence::public(state.place(volume.node_id))
     );
-    let command = format!("shoal volume backup {} --to URL", arguments::volume(state, volume));
+    let command = sentence!(
+        "shoal volume backup {argument} --to URL",
+        argument = volume_argument(state, volume)
+    );
     let finding = about.warning(Kind::NotBackedUp, &reason, &command);
     Some(finding.graded(Severity::Notice, true).after(GRACE))
 }
@@ -113,13 +124,14 @@ impl Protected<'_> {
         now: Timestamp,
     ) -> Option<Finding> {
         let what = self.what;
-        let warning = |reason: String| self.about.warning(Kind::BackupLate, &reason, self.command);
+        let warning =
+            |reason: Sentence| self.about.warning(Kind::BackupLate, &reason, self.command);
         let due = schedule.and_then(|schedule| schedule.next_after(backups.handled_until));
         // Without a schedule no later backup would ever end the condition.
         let failure = backups.last_failure.as_ref();
         let failure = failure.filter(|failure| due.is_some() || now.since(failure.at) < DAY);
         if let Some(failure) = failure.and(backups.fault()) {
-            let failed = warning(format!("the last backup of {what} has failed"));
+            let failed = warning(sentence!("the last backup of {what} has failed", what));
             return Some(failed.quoting(&failure.reason));
         }
         if let Some(due) = due.filter(|due| now.since(*due) > BACKUP_DELAY_MAX) {
@@ -129,39 +141,48 @@ impl Protected<'_> {
                 (false, Some(_)) => ", because the one before still runs",
                 (false, None) => "",
             };
-            return Some(warning(format!(
-                "the backup of {what} that was due at {due} has not begun{why}"
+            return Some(warning(sentence!(
+                "the backup of {what} that was due at {due} has not begun{why}",
+                what,
+                due = Sentence::public(due),
+                why
             )));
         }
         let cancelled =
-            failure.map(|_| warning(format!("the last backup of {what} was cancelled")));
+            failure.map(|_| warning(sentence!("the last backup of {what} was cancelled", what)));
         cancelled.map(|finding| finding.graded(Severity::Notice, true))
     }
 
-    fn orphaned(&self, argument: &str) -> Finding {
-        let reason = format!(
-            "the backups of {} fail, because no service uses it any more, and their `before` command needs a task \
-             to run in; you can turn them off, which keeps the backups that exist",
-            self.what
+    fn orphaned(&self, argument: &Sentence) -> Finding {
+        let reason = sentence!(
+            "the backups of {what} fail, because no service uses it any more, and their `before` \
+             command needs a task to run in; you can turn them off, which keeps the backups that \
+             exist",
+            what = self.what
         );
-        let command = format!("shoal volume backup {argument} --off");
+        let command = sentence!("shoal volume backup {argument} --off", argument);
         self.about.warning(Kind::BackupLate, &reason, &command)
     }
 
     fn damaged(&self, checks: &Checks) -> Option<Finding> {
         let damage = checks.damage()?;
-        let reason = format!("the repository of {} is damaged; {REPAIR_ADVICE}", self.what);
+        let reason = sentence!(
+            "the repository of {what} is damaged; {REPAIR_ADVICE}",
+            what = self.what,
+            REPAIR_ADVICE
+        );
         Some(self.with_check(Kind::RepositoryDamaged, &reason).quoting(damage))
     }
 
-    fn begun_anew(&self, backups: &Backups, argument: &str) -> Option<Finding> {
+    fn begun_anew(&self, backups: &Backups, argument: &Sentence) -> Option<Finding> {
         backups.last_success.as_ref().filter(|last| last.made.lacks_earlier)?;
-        let reason = format!(
-            "the earlier backups of {} are not in their folder on that node, so the last backup has begun a new \
-             repository; if the folder should be a network share, mount it there",
-            self.what
+        let reason = sentence!(
+            "the earlier backups of {what} are not in their folder on that node, so the last \
+             backup has begun a new repository; if the folder should be a network share, mount it \
+             there",
+            what = self.what
         );
-        let command = format!("shoal volume backups {argument}");
+        let command = sentence!("shoal volume backups {argument}", argument);
         Some(self.about.warning(Kind::RepositoryDamaged, &reason, &command))
     }
 
@@ -172,7 +193,7 @@ impl Protected<'_> {
         now: Timestamp,
     ) -> Option<Finding> {
         let why = &checks.lasting_failure(every, now)?.reason;
-        let reason = format!("the repository of {} can't be checked", self.what);
+        let reason = sentence!("the repository of {what} can't be checked", what = self.what);
         Some(self.with_check(Kind::RepositoryUnchecked, &reason).quoting(why))
     }
 
@@ -184,17 +205,18 @@ impl Protected<'_> {
     ) -> Option<Finding> {
         let backed_up_at = cluster.backups.last_success.as_ref()?.at;
         let due = cluster.rehearsals.due_at(policy.verify_every, backed_up_at, now);
-        let what = format!("the rehearsal of a restore of {}", self.what);
+        let what = sentence!("the rehearsal of a restore of {what}", what = self.what);
         if let Some(failure) = &cluster.rehearsals.last_failure {
             // Without a schedule no later rehearsal would ever end the condition.
             let lasts = due.is_some() || now.since(failure.at) < DAY;
-            let failed =
-                self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} has failed"));
+            let failed = self
+                .with_check(Kind::ClusterRehearsalFailed, &sentence!("{what} has failed", what));
             return lasts.then(|| failed.quoting(&failure.reason));
         }
         // The wait counts from when the leader finds the symptom, and not from the last success. So a cluster that was
         // off, or was just upgraded, has time to catch up.
-        let overdue = self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} is overdue"));
+        let overdue =
+            self.with_check(Kind::ClusterRehearsalFailed, &sentence!("{what} is overdue", what));
         (due? <= now).then(|| overdue.after(HOUR))
     }
 
@@ -202,12 +224,16 @@ impl Protected<'_> {
         &self,
         backups: &Backups,
         policy: &BackupPolicy,
-        argument: &str,
+        argument: &Sentence,
     ) -> Option<Finding> {
         let size_bytes = backups.last_success.as_ref()?.made.size_bytes;
         let trouble = backups.shrinkage.as_ref()?.describe(size_bytes, policy.size_bytes_min);
-        let reason = format!("the last backup of {} {trouble}", self.what);
-        let command = format!("shoal volume backups {argument}");
+        let reason = sentence!(
+            "the last backup of {what} {trouble}",
+            what = self.what,
+            trouble = Sentence::public(trouble)
+        );
+        let command = sentence!("shoal volume backups {argument}", argument);
         Some(self.about.warning(Kind::BackupTooSmall, &reason, &command))
     }
 
@@ -220,25 +246,37 @@ impl Protected<'_> {
         const APART: &str =
             "if they don't belong together, say so with `shoal volume update --apart`";
         let others = volume.status.together.iter().filter_map(|id| inputs.state.volume(*id));
-        let all = listed(others.clone().map(|other| format!("`{}`", other.name)));
+        let all = listed_names(others.clone().map(|other| other.to_sentence()));
         let bare = others.filter(|other| other.policy.backup.is_none());
-        let bare = listed(bare.map(|other| format!("`{}`", other.name)));
+        let bare = listed_names(bare.map(|other| other.to_sentence()));
         let what = self.what;
         let mut why = "";
         let reason = if all.is_empty() {
             return None;
         } else if !bare.is_empty() {
-            format!(
-                "{what} is backed up without {bare}, which its task writes too; back that up as well, or {APART}"
+            sentence!(
+                "{what} is backed up without {bare}, which its task writes too; back that up as \
+                 well, or {APART}",
+                what,
+                bare,
+                APART
             )
         } else if policy.pause_max.is_zero() {
-            format!(
-                "{what} is not backed up at one instant with {all}, as it has `--max-pause 0`; allow a pause, or {APART}"
+            sentence!(
+                "{what} is not backed up at one instant with {all}, as it has `--max-pause 0`; \
+                 allow a pause, or {APART}",
+                what,
+                all,
+                APART
             )
         } else {
             why = volume.status.backups.last_success.as_ref()?.made.split.as_ref()?;
-            format!(
-                "the last backup of {what} was not made at one instant with {all}; repeat it, or {APART}"
+            sentence!(
+                "the last backup of {what} was not made at one instant with {all}; repeat it, or \
+                 {APART}",
+                what,
+                all,
+                APART
             )
         };
         Some(self.about.warning(Kind::BackupSplit, &reason, self.command).quoting(why).after(GRACE))
@@ -249,24 +287,27 @@ impl Protected<'_> {
         &self,
         volume: &Volume,
         policy: &BackupPolicy,
-        argument: &str,
+        argument: &Sentence,
     ) -> Option<Finding> {
         let pause = volume.status.backups.last_success.as_ref()?.made.pause;
         let limit = policy.pause_max;
         if volume.status.layout == Layout::Btrfs || limit.is_zero() || pause < limit / 2 {
             return None;
         }
-        let reason = format!(
-            "the last backup of {} has paused its tasks for more than half of `--max-pause` ({limit:?}), beyond which \
-             backups fail; give it snapshots with `shoal volume update {argument} --snapshots --size SIZE`",
-            self.what
+        let reason = sentence!(
+            "the last backup of {what} has paused its tasks for more than half of `--max-pause` \
+             ({limit}), beyond which backups fail; give it snapshots with `shoal volume update \
+             {argument} --snapshots --size SIZE`",
+            what = self.what,
+            limit = Sentence::public(format!("{limit:?}")),
+            argument
         );
-        let command = format!("shoal volume inspect --cluster {argument}");
+        let command = sentence!("shoal volume inspect --cluster {argument}", argument);
         let finding = self.about.warning(Kind::BackupPauseLong, &reason, &command);
         Some(finding.graded(Severity::Notice, pause < limit / 5 * 4))
     }
 
-    fn with_check(&self, kind: Kind, reason: &str) -> Finding {
-        self.about.warning(kind, reason, &format!("{} --check", self.command))
+    fn with_check(&self, kind: Kind, reason: &Sentence) -> Finding {
+        self.about.warning(kind, reason, &sentence!("{command} --check", command = self.command))
     }
 }

@@ -3,7 +3,7 @@
 use super::backups;
 use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
 use shoal_model::certificate::Certificate;
-use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
 use shoal_model::{
     Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState,
 };
@@ -41,7 +41,7 @@ fn undelivered(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     // The error may name the server, and a receiver's address may be its only secret.
     let errors = listed(failing.iter().map(|(_, error)| (*error).clone()));
     let reason = format!("alerts are not delivered to {names}");
-    let finding = about.warning(Kind::AlertsUndelivered, &reason, "shoal alert ls");
+    let finding = about.plain_warning(Kind::AlertsUndelivered, &reason, "shoal alert ls");
     (!failing.is_empty()).then(|| finding.quoting(&errors).after(MINUTE))
 }
 
@@ -62,7 +62,7 @@ fn failing_audit(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Optio
     }
     let is_failing = !troubles.is_empty();
     let reason = listed(troubles);
-    is_failing.then(|| about.warning(Kind::AuditFailing, &reason, "shoal audit status"))
+    is_failing.then(|| about.plain_warning(Kind::AuditFailing, &reason, "shoal audit status"))
 }
 
 /// A cluster with a single manager is the user's choice, so that is never reported.
@@ -79,11 +79,13 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
              leader quickly. If it is far away, demote it or raise `--election-tick`",
             listed(names.map(|name| format!("`{name}`")))
         );
-        return Some(about.warning(Kind::QuorumFragile, &reason, "shoal net check").after(MINUTE));
+        return Some(
+            about.plain_warning(Kind::QuorumFragile, &reason, "shoal net check").after(MINUTE),
+        );
     }
     if missing.is_empty() {
         let reason = "the cluster has two managers, and loses its quorum if either fails; promote a third node";
-        let finding = about.warning(Kind::QuorumFragile, reason, "shoal node ls");
+        let finding = about.plain_warning(Kind::QuorumFragile, reason, "shoal node ls");
         return Some(finding.graded(Severity::Notice, true).after(MINUTE)).filter(|_| all == 2);
     }
     if all - missing.len() > all / 2 + 1 {
@@ -96,7 +98,8 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
         listed(missing.iter().map(|id| format!("`{}`", inputs.state.node_name(*id)))),
         all - missing.len()
     );
-    let finding = about.warning(Kind::QuorumFragile, &reason, "shoal node ls");
+    let finding = about.plain_warning(Kind::QuorumFragile, &reason, "shoal node ls");
+    let finding = finding.caused_by(inputs.dead_node(missing.iter().copied()));
     Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_GRACE))
 }
 
@@ -117,7 +120,8 @@ fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option
     let reason = format!("containers have no path through the mesh from {}", listed(pairs));
     // A node that has died is suspected long before it is declared down.
     let grace = GRACE.max(cluster.heartbeats().down_limit.saturating_mul(2));
-    Some(about.warning(Kind::MeshPathBroken, &reason, "shoal net check").after(grace))
+    let finding = about.plain_warning(Kind::MeshPathBroken, &reason, "shoal net check");
+    Some(finding.caused_by(Some(Cause::MeshPathBroken)).after(grace))
 }
 
 /// Whether the node has announced its absence, and not too long ago.
@@ -131,10 +135,11 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
     let name = &about.name;
     let argument = arguments::node(inputs.state, node);
-    let down = |how: &str, command: &str| {
-        let command = format!("shoal node {command} {argument}");
-        about.warning(Kind::NodeDown, &format!("node `{name}` {how}"), &command)
+    let absent = |how: &str, command: &str| {
+        let finding = about.plain_warning(Kind::NodeDown, &format!("node `{name}` {how}"), command);
+        finding.caused_by(Some(Cause::NodeDown(node.id)))
     };
+    let down = |how: &str, verb: &str| absent(how, &format!("shoal node {verb} {argument}"));
     let meant = match node.status.state {
         NodeState::Ready | NodeState::Unknown => None,
         _ if node.status.message == NodeStatus::LEFT && node.spec.role == NodeRole::Manager => {
@@ -166,21 +171,21 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
                 return down("is down", "ps --filter desired-state=running");
             }
             // No command starts a machine, and only its owner knows the address of a new one.
-            about.warning(Kind::NodeDown, &format!("node `{name}` is down"), "shoal machine replace --help")
+            absent("is down", "shoal machine replace --help")
         }),
         node.disk_shortage().map(|shortage| {
             let reason = format!("node `{name}` is {shortage}, and takes no new tasks");
-            about.warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))
+            about.plain_warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))
         }),
         is_short_of_memory.then(|| {
             let reason = format!("node `{name}` is nearly out of memory");
-            about.warning(Kind::MemoryLow, &reason, &format!("shoal usage --node {argument}"))
+            about.plain_warning(Kind::MemoryLow, &reason, &format!("shoal usage --node {argument}"))
         }),
         has_new_log.then(|| {
             let reason = format!(
                 "manager `{name}` had a damaged Raft log and was given a new one, so its disk may be failing"
             );
-            about.warning(Kind::ManagerLogDamaged, &reason, "shoal node ls")
+            about.plain_warning(Kind::ManagerLogDamaged, &reason, "shoal node ls")
         }),
     ]
 }
@@ -195,7 +200,7 @@ pub(super) fn of_certificate(inputs: &Inputs<'_>, certificate: &Certificate) -> 
     });
     let is_first_order = certificate.issued.is_none() && certificate.trouble.is_none();
     let finding =
-        about.warning(Kind::CertificateNotRenewed, &reason, &command).quoting(quote.reveal());
+        about.plain_warning(Kind::CertificateNotRenewed, &reason, &command).quoting(quote.reveal());
     let grace = if is_first_order { ORDER_GRACE } else { GRACE };
     Some(finding.graded(Severity::Critical, is_ending).after(grace))
 }

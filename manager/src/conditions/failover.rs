@@ -1,8 +1,10 @@
 //! The rules for the failover of volumes, and for data that the cluster has lost track of.
 
-use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
+use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed_names};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence as _};
 use shoal_rules::volumes::{failover, group, stamps};
 use std::time::Duration;
 
@@ -11,9 +13,9 @@ pub(super) fn of(
     inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
-    argument: &str,
+    argument: &Sentence,
 ) -> [Option<Finding>; 4] {
-    let look = format!("shoal volume inspect --cluster {argument}");
+    let look = sentence!("shoal volume inspect --cluster {argument}", argument);
     [
         split_copies(inputs, about, volume, &look),
         not_armed(inputs, about, volume, &look),
@@ -27,8 +29,14 @@ fn in_doubt(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Findi
         stamps::warning(inputs.state, volume).filter(|_| volume.status.operation.is_none())?;
     let is_held = volume.status.doubt.is_some();
     let effect = if is_held { ", so its tasks are neither started nor stopped" } else { "" };
-    let reason = format!("{}{effect}; {}", warning.reason, warning.fix);
-    let finding = about.warning(Kind::VolumeInDoubt, &reason, "shoal volume ls --cluster");
+    let reason = sentence!(
+        "{doubt}{effect}; {fix}",
+        doubt = Sentence::unmarked(&warning.reason),
+        effect,
+        fix = Sentence::unmarked(&warning.fix)
+    );
+    let finding =
+        about.warning(Kind::VolumeInDoubt, &reason, &Sentence::public("shoal volume ls --cluster"));
     // The nodes of a recovered cluster need a moment to find their manager.
     let grace = if warning.is_conflict && is_held { Duration::ZERO } else { GRACE };
     Some(finding.graded(Severity::Critical, is_held && warning.is_conflict).after(grace))
@@ -39,7 +47,7 @@ fn split_copies(
     inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
-    command: &str,
+    command: &Sentence,
 ) -> Option<Finding> {
     let others = group::others(inputs.state, volume);
     let has_copies = |member: &Volume| member.policy.copies.is_some();
@@ -48,12 +56,14 @@ fn split_copies(
     if !is_first || others.is_empty() {
         return None;
     }
-    let names = listed([volume].iter().chain(&others).map(|member| format!("`{}`", member.name)));
-    let start = format!(
-        "a task writes the volumes {names} together, and a failover would not take them at one instant"
+    let names = listed_names([volume].iter().chain(&others).map(|member| member.to_sentence()));
+    let start = sentence!(
+        "a task writes the volumes {names} together, and a failover would not take them at one \
+         instant",
+        names
     );
     if let Some(bare) = others.iter().find(|other| !has_copies(other)) {
-        let reason = format!("{start}, as {}", failover::lacks_copies(bare));
+        let reason = sentence!("{start}, as {why}", start, why = failover::lacks_copies(bare));
         return Some(about.warning(Kind::CopiesSplit, &reason, command).after(GRACE));
     }
     // A volume without any whole copy has a condition of its own.
@@ -61,7 +71,7 @@ fn split_copies(
         others.iter().chain([&volume]).all(|member| member.whole_copies().next().is_some());
     let has_instant =
         volume.whole_copies().any(|(id, _)| failover::instant(inputs.state, volume, id).is_some());
-    let reason = format!("{start}, as no node has a copy of each from the same instant");
+    let reason = sentence!("{start}, as no node has a copy of each from the same instant", start);
     (is_copied && !has_instant)
         .then(|| about.warning(Kind::CopiesSplit, &reason, command).after(MINUTE))
 }
@@ -72,7 +82,7 @@ fn not_armed(
     inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
-    command: &str,
+    command: &Sentence,
 ) -> Option<Finding> {
     volume.failover_within()?;
     let is_in_use = !inputs.state.volume_claimants(volume).is_empty();
@@ -80,27 +90,34 @@ fn not_armed(
         return None;
     }
     let why = failover::automatic(inputs.state, volume, inputs.now).err()?;
-    let reason = format!("volume `{}` would not fail over by itself: {why}", volume.name);
-    Some(about.warning(Kind::FailoverNotArmed, &reason, command).after(GRACE))
+    let reason = sentence!("volume `{volume}` would not fail over by itself: {why}", volume, why);
+    let nodes = [volume.node_id].into_iter().chain(volume.whole_copies().map(|(id, _)| id));
+    let finding = about.warning(Kind::FailoverNotArmed, &reason, command);
+    Some(finding.caused_by(inputs.dead_node(nodes)).after(GRACE))
 }
 
 fn writes_set_aside(
     inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
-    argument: &str,
+    argument: &Sentence,
 ) -> Option<Finding> {
     let failover = volume.status.unseen_failover.as_ref()?;
     let lost = match failover.as_of {
-        Some(as_of) => format!("what was written after {}", as_of.format("%F %T UTC")),
-        None => "all its data".to_owned(),
+        Some(as_of) => sentence!(
+            "what was written after {time}",
+            time = Sentence::public(as_of.format("%F %T UTC"))
+        ),
+        None => Sentence::public("all its data"),
     };
-    let reason = format!(
-        "volume `{}` failed over at {}, and {lost} is only on {}",
-        volume.name,
-        failover.at.format("%F %T UTC"),
-        inputs.state.node_in_words(failover.from)
+    let reason = sentence!(
+        "volume `{volume}` failed over at {time}, and {lost} is only on {node}",
+        volume,
+        time = Sentence::public(failover.at.format("%F %T UTC")),
+        lost,
+        node = Sentence::public(inputs.state.node_in_words(failover.from))
     );
-    let command = format!("shoal volume acknowledge {argument}");
-    Some(about.warning(Kind::WritesSetAside, &reason, &command).graded(Severity::Notice, true))
+    let command = sentence!("shoal volume acknowledge {argument}", argument);
+    let finding = about.warning(Kind::WritesSetAside, &reason, &command);
+    Some(finding.caused_by(inputs.dead_node([failover.from])).graded(Severity::Notice, true))
 }

@@ -19,7 +19,7 @@ pub(super) fn failing(inputs: &Inputs<'_>) -> Option<Finding> {
         entrance.floating.values().any(|floating| loses_visitors(inputs.state, entrance, floating));
     let about = inputs.about(Subject::Cluster, "cluster", None);
     let command = "shoal ingress floating ls";
-    let finding = about.warning(Kind::FloatingAddressFailing, &reasons.join("; "), command);
+    let finding = about.plain_warning(Kind::FloatingAddressFailing, &reasons.join("; "), command);
     let finding = finding.quoting(quoted.quote.reveal()).graded(Severity::Critical, is_critical);
     Some(finding.after(FLOATING_GRACE))
 }

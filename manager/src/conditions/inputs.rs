@@ -1,10 +1,14 @@
 //! What the rules are given, and what they return.
 
-use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
+use shoal_model::condition::{
+    Cause, Condition, ConditionKind, Involved, NAME_CHARS_MAX, Severity, Subject,
+};
 use shoal_model::error::printable;
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence};
 use shoal_model::task::Refusal;
-use shoal_model::{NodeId, Timestamp};
-use shoal_rules::arguments::is_plain;
+use shoal_model::{NodeId, Service, Timestamp, Volume};
+use shoal_rules::arguments::{self, is_plain};
 use shoal_rules::ingress_ports::IngressFindings;
 use shoal_rules::judge::Alarms;
 use shoal_store::State;
@@ -44,18 +48,18 @@ pub(crate) struct Finding {
     pub(crate) grace: Duration,
 }
 
-/// Why something is wrong.
-pub(super) enum Cause {
+/// The words that say why something is wrong.
+pub(super) enum Why {
     /// Shoal's own words, with nothing in them but names and numbers.
-    Own(String),
+    Own(Sentence),
     /// A text that may repeat a task, a node or another program.
     Quoted(String),
 }
 
-impl From<&Refusal> for Cause {
+impl From<&Refusal> for Why {
     fn from(refusal: &Refusal) -> Self {
         let text = refusal.reason.clone();
-        if refusal.may_quote() { Self::Quoted(text) } else { Self::Own(text) }
+        if refusal.may_quote() { Self::Quoted(text) } else { Self::Own(Sentence::unmarked(text)) }
     }
 }
 
@@ -67,56 +71,94 @@ pub(super) struct About {
     stack: Option<String>,
     now: Timestamp,
     /// The name of a service whose outage is the likely cause.
-    suspect: Option<String>,
+    suspect: Option<Sentence>,
+    /// The cause of that outage.
+    cause: Option<Cause>,
 }
 
 impl Inputs<'_> {
     pub(super) fn about(&self, subject: Subject, name: &str, stack: Option<&str>) -> About {
         let stack = stack.map(|stack| printable(stack, NAME_CHARS_MAX));
-        About { subject, name: name.to_owned(), stack, now: self.now, suspect: None }
+        About { subject, name: name.to_owned(), stack, now: self.now, suspect: None, cause: None }
+    }
+
+    /// The first of these nodes that is down, as a cause.
+    pub(super) fn dead_node(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<Cause> {
+        let is_down = |id: &NodeId| self.state.node(*id).is_some_and(|node| node.is_down());
+        nodes.into_iter().find(is_down).map(Cause::NodeDown)
     }
 }
 
 impl About {
     /// Makes findings that name the outage of another service as their likely cause, and lead there.
-    pub(super) fn suspecting(&self, service: &str) -> Self {
-        Self { suspect: is_plain(service).then(|| service.to_owned()), ..self.clone() }
+    pub(super) fn suspecting(&self, service: &Service, cause: Option<Cause>) -> Self {
+        let suspect = is_plain(&service.spec.name).then(|| service.to_sentence());
+        Self { suspect, cause, ..self.clone() }
     }
 
     /// A warning that becomes a condition at once, without a grace period.
-    pub(super) fn warning(&self, kind: ConditionKind, reason: &str, command: &str) -> Finding {
+    pub(super) fn warning(
+        &self,
+        kind: ConditionKind,
+        reason: &Sentence,
+        command: &Sentence,
+    ) -> Finding {
         let subject = (self.subject, self.name.as_str());
         let (reason, command) = match &self.suspect {
             Some(name) => (
-                format!("while service `{name}` of its stack is down, {reason}"),
-                format!("shoal svc explain {name}"),
+                sentence!("while service `{name}` of its stack is down, {reason}", name, reason),
+                sentence!("shoal svc explain {name}", name),
             ),
-            None => (reason.to_owned(), command.to_owned()),
+            None => (reason.clone(), command.clone()),
         };
         let mut condition =
-            Condition::new(kind, subject, Severity::Warning, self.now, &reason, &command);
+            Condition::worded(kind, subject, Severity::Warning, self.now, &reason, &command);
         condition.stack.clone_from(&self.stack);
+        condition.cause = self.cause;
         Finding { condition, grace: Duration::ZERO }
     }
 
-    /// A warning whose reason goes on with the `cause`, or that quotes it.
-    pub(super) fn caused(
+    /// A warning about the cluster, a node or a certificate. The status lists it only for readers
+    /// who see every stack, so its names need no marks.
+    pub(super) fn plain_warning(
         &self,
         kind: ConditionKind,
         reason: &str,
-        cause: Option<Cause>,
         command: &str,
     ) -> Finding {
-        match cause {
-            Some(Cause::Own(words)) => self.warning(kind, &format!("{reason}: {words}"), command),
-            Some(Cause::Quoted(text)) => self.warning(kind, reason, command).quoting(&text),
+        self.warning(kind, &Sentence::unmarked(reason), &Sentence::unmarked(command))
+    }
+
+    /// A warning whose reason goes on with `why`, or that quotes it.
+    pub(super) fn explained(
+        &self,
+        kind: ConditionKind,
+        reason: &Sentence,
+        why: Option<Why>,
+        command: &Sentence,
+    ) -> Finding {
+        match why {
+            Some(Why::Own(words)) => {
+                self.warning(kind, &sentence!("{reason}: {words}", reason, words), command)
+            }
+            Some(Why::Quoted(text)) => self.warning(kind, reason, command).quoting(&text),
             None => self.warning(kind, reason, command),
         }
     }
 
     /// The subject as an argument of a command, if no other object of its kind can have its name.
-    pub(super) fn argument(&self) -> String {
-        if is_plain(&self.name) { self.name.clone() } else { self.subject.to_string() }
+    pub(super) fn argument(&self) -> Sentence {
+        if is_plain(&self.name) {
+            self.to_sentence()
+        } else {
+            Sentence::owned(self.subject, self.stack.as_deref())
+        }
+    }
+}
+
+impl ToSentence for About {
+    fn to_sentence(&self) -> Sentence {
+        Sentence::owned(&self.name, self.stack.as_deref())
     }
 }
 
@@ -124,6 +166,17 @@ impl Finding {
     /// Adds a text that may repeat a task, a node or another program.
     pub(super) fn quoting(self, text: &str) -> Self {
         Self { condition: self.condition.quoting(text), ..self }
+    }
+
+    /// Records the cause, if one is known.
+    pub(super) fn caused_by(mut self, cause: Option<Cause>) -> Self {
+        self.condition.cause = cause.or(self.condition.cause);
+        self
+    }
+
+    /// Records what it is about beside its subject.
+    pub(super) fn involving(self, objects: impl IntoIterator<Item = Involved>) -> Self {
+        Self { condition: self.condition.involving(objects), ..self }
     }
 
     pub(super) const fn after(mut self, grace: Duration) -> Self {
@@ -142,11 +195,24 @@ impl Finding {
 
 /// The first few items with commas between them, and the number of the others.
 pub(super) fn listed(items: impl IntoIterator<Item = String>) -> String {
+    shortlist(items.into_iter().map(Sentence::unmarked)).to_string()
+}
+
+/// Like [`listed`], for names, each of which it puts in backticks.
+pub(super) fn listed_names(names: impl IntoIterator<Item = Sentence>) -> Sentence {
+    shortlist(names.into_iter().map(|name| sentence!("`{name}`", name)))
+}
+
+fn shortlist(mut items: impl Iterator<Item = Sentence>) -> Sentence {
     const SHOWN_MAX: usize = 4;
-    let mut items = items.into_iter();
-    let shown = Vec::from_iter(items.by_ref().take(SHOWN_MAX)).join(", ");
+    let shown = Sentence::join(items.by_ref().take(SHOWN_MAX), ", ");
     match items.count() {
         0 => shown,
-        more => format!("{shown} and {more} more"),
+        more => sentence!("{shown} and {more} more", shown, more),
     }
+}
+
+/// A volume as an argument of a command.
+pub(super) fn volume_argument(state: &State, volume: &Volume) -> Sentence {
+    Sentence::owned(arguments::volume(state, volume), volume.stack())
 }

@@ -4,6 +4,8 @@ use super::inputs::{About, DAY, Finding, HOUR, Inputs, MINUTE};
 use super::replicas::ReplicaTasks;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::{Run, RunState, Runs, Schedule};
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::{Service, TaskState};
 use std::time::Duration;
 
@@ -37,9 +39,9 @@ pub(super) fn of(
     ]
 }
 
-fn warning(about: &About, kind: Kind, what: &str, command: &str) -> Finding {
-    let command = format!("shoal svc {command} {}", about.argument());
-    about.warning(kind, &format!("job `{}` {what}", about.name), &command)
+fn warning(about: &About, kind: Kind, what: &Sentence, command: &'static str) -> Finding {
+    let command = sentence!("shoal svc {command} {argument}", command, argument = about.argument());
+    about.warning(kind, &sentence!("job `{about}` {what}", about, what), &command)
 }
 
 fn failed_tasks(
@@ -51,7 +53,8 @@ fn failed_tasks(
         matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
             && inputs.now.since(task.meta.updated_at) < DAY
     })?;
-    let finding = warning(about, Kind::JobFailed, "has failed", "logs --tail 50");
+    let finding =
+        warning(about, Kind::JobFailed, &Sentence::public("has failed"), "logs --tail 50");
     Some(finding.quoting(&task.status.err).after(RETRY_GRACE))
 }
 
@@ -66,8 +69,14 @@ fn failed_run(
     // No later run would ever end the condition of a job that is suspended.
     let is_current =
         inputs.now.since(run.ended_at?) < DAY || schedule.next_after(inputs.now).is_some();
-    is_current
-        .then(|| warning(about, Kind::JobFailed, "has failed in its last run", "logs --tail 50"))
+    is_current.then(|| {
+        warning(
+            about,
+            Kind::JobFailed,
+            &Sentence::public("has failed in its last run"),
+            "logs --tail 50",
+        )
+    })
 }
 
 /// Reported only if no task of the job makes progress. Tasks that wait while others run are just waiting for room.
@@ -79,9 +88,11 @@ fn blocked(inputs: &Inputs<'_>, about: &About, places: &[ReplicaTasks<'_>]) -> O
             || place.wanted().any(|it| it.status.state == TaskState::Running)
     };
     let first = places.iter().find(live).filter(|_| !places.iter().filter(live).any(moves))?;
-    let reason = format!("job `{}` can't start", about.name);
-    let command = format!("shoal svc explain {}", about.argument());
-    Some(about.caused(Kind::JobHanging, &reason, first.cause(), &command).after(MINUTE))
+    let reason = sentence!("job `{about}` can't start", about);
+    let command = sentence!("shoal svc explain {argument}", argument = about.argument());
+    let (why, cause) = first.obstacle().unzip();
+    let finding = about.explained(Kind::JobHanging, &reason, why, &command);
+    Some(finding.caused_by(cause.flatten()).after(MINUTE))
 }
 
 fn slow_run(
@@ -101,7 +112,10 @@ fn slow_run(
         None => period?,
     };
     let started_at = run.started_at.filter(|at| inputs.now.since(*at) > limit.max(MINUTE))?;
-    let what = format!("has not ended its run of {}", started_at.format("%F %R UTC"));
+    let what = sentence!(
+        "has not ended its run of {time}",
+        time = Sentence::public(started_at.format("%F %R UTC"))
+    );
     Some(warning(about, Kind::JobHanging, &what, "runs"))
 }
 
@@ -117,7 +131,7 @@ fn missed_run(
     let due = run.due.format("%F %R UTC");
     if run.state == RunState::Skipped {
         // That is the job's own policy. If the run before takes too long, it hangs.
-        let what = "was skipped, because its run before had not ended";
+        let what = &Sentence::public("was skipped, because its run before had not ended");
         let finding = warning(about, Kind::JobMissed, what, "runs").graded(Severity::Notice, true);
         return Some(finding).filter(|_| inputs.now.since(run.due) < DAY);
     }
@@ -126,7 +140,10 @@ fn missed_run(
     let delay = started_at.since(run.due);
     let has_lost_one = schedule.next_after(run.due).is_some_and(|next| next <= started_at);
     let is_late = delay > DELAY_MAX || (has_lost_one && delay > ELECTION);
-    let what = format!("did not run at {due}, but only when the cluster had a leader again");
+    let what = sentence!(
+        "did not run at {due}, but only when the cluster had a leader again",
+        due = Sentence::public(due)
+    );
     (is_late && !was_queued && run.request.is_none())
         .then(|| warning(about, Kind::JobMissed, &what, "runs"))
 }

@@ -8,6 +8,9 @@
 //!
 //! A reason holds no age and no counter that keeps growing, because each new text is a write. Everybody gets it, so what a
 //! task, a node or another program has said never goes into it, but into `Finding::quoting`.
+//!
+//! The texts about a service or a volume are `Sentence`s, so that names can be hidden from a
+//! reader. What other code needs to know goes into `Finding::involving` and `Finding::caused_by`.
 
 mod backups;
 mod cluster;

@@ -1,10 +1,12 @@
 //! The rule for a route that has no task which answers.
 
-use super::inputs::{About, Finding, Inputs, listed};
+use super::inputs::{About, Finding, Inputs, listed, listed_names};
 use super::replicas::start_period;
-use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::condition::{Cause, ConditionKind as Kind, Involved, Severity, Subject};
 use shoal_model::ingress::Outage;
 use shoal_model::route::RouteSpec;
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::{Service, Task, TaskState};
 use shoal_rules::entrance::lacks_path;
 use shoal_rules::task::serves;
@@ -16,12 +18,12 @@ const OUTAGE_GRACE: Duration = Duration::from_secs(15);
 /// A program may run for this long before it listens, beyond its start period. [`OUTAGE_GRACE`] follows.
 const START_MAX: Duration = Duration::from_secs(45);
 
-/// `is_reported`: another critical condition says already why no task serves.
+/// `reported` is the cause of another critical condition that says already why no task serves.
 pub(super) fn unanswered(
     inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
-    is_reported: bool,
+    reported: Option<Cause>,
 ) -> Option<Finding> {
     let state = inputs.state;
     let routes = state.routes_of(service.id).map(|route| route.spec);
@@ -31,7 +33,7 @@ pub(super) fn unanswered(
     if routes.is_empty()
         || service.spec.is_scaled_to_zero()
         || service.spec.job.is_some()
-        || (is_reported && !has_begun)
+        || (reported.is_some() && !has_begun)
     {
         return None;
     }
@@ -41,13 +43,18 @@ pub(super) fn unanswered(
         .partition(|task| serves(state, task));
     let may_start =
         |tasks: &[&Task]| !has_begun && tasks.iter().any(|task| is_starting(inputs, task));
-    let name = &about.name;
-    let about_service = |command: &str| format!("shoal {command} {}", about.argument());
-    let (cause, command) = if serving.is_empty() {
+    let about_service = |command: &'static str| {
+        sentence!("shoal {command} {argument}", command, argument = about.argument())
+    };
+    let (why, command, cause) = if serving.is_empty() {
         if may_start(&others) {
             return None;
         }
-        (format!("no task of service `{name}` is ready"), about_service("svc explain"))
+        (
+            sentence!("no task of service `{about}` is ready", about),
+            about_service("svc explain"),
+            reported,
+        )
     } else {
         let standings = inputs.memory.ingress.values();
         let outages = standings
@@ -60,19 +67,29 @@ pub(super) fn unanswered(
         let outage = outages.iter().find(|outage| outage.port == port)?;
         match nodes_without_path(inputs, outage) {
             Some(nodes) => (
-                format!("there is no path through the mesh from {nodes} to service `{name}`"),
-                "shoal net check".to_owned(),
+                sentence!(
+                    "there is no path through the mesh from {nodes} to service `{about}`",
+                    nodes,
+                    about
+                ),
+                Sentence::public("shoal net check"),
+                Some(Cause::MeshPathBroken),
             ),
-            None => (words(outage, name), about_service("svc logs --tail 50")),
+            None => (words(outage, about), about_service("svc logs --tail 50"), reported),
         }
     };
-    let reason = format!("no task answers for {}: {cause}", named(&routes));
-    let finding = about.warning(Kind::RouteUnanswered, &reason, &command);
+    let reason = sentence!(
+        "no task answers for {routes}: {why}",
+        routes = Sentence::owned(named(&routes), service.stack()),
+        why
+    );
+    let finding = about.warning(Kind::RouteUnanswered, &reason, &command).caused_by(cause);
+    let finding = finding.involving(routes.iter().map(|route| Involved::RoutesToPort(route.port)));
     Some(finding.graded(Severity::Critical, true).after(OUTAGE_GRACE))
 }
 
 /// The names of the nodes that report this outage, if a broken path explains it on each of them.
-fn nodes_without_path(inputs: &Inputs<'_>, outage: &Outage) -> Option<String> {
+fn nodes_without_path(inputs: &Inputs<'_>, outage: &Outage) -> Option<Sentence> {
     let is_same =
         |other: &&Outage| (other.service_id, other.port) == (outage.service_id, outage.port);
     let mut names = Vec::new();
@@ -81,9 +98,9 @@ fn nodes_without_path(inputs: &Inputs<'_>, outage: &Outage) -> Option<String> {
         if !lacks_path(inputs.state, &inputs.memory.suspects, *node_id, own) {
             return None;
         }
-        names.push(format!("`{}`", inputs.state.node_name(*node_id)));
+        names.push(Sentence::public(inputs.state.node_name(*node_id)));
     }
-    Some(listed(names))
+    Some(listed_names(names))
 }
 
 /// The steps before the program runs, such as a pull, are for `replicas_missing` to judge.
@@ -94,12 +111,16 @@ fn is_starting(inputs: &Inputs<'_>, task: &Task) -> bool {
             && age < START_MAX.saturating_add(start_period(task)))
 }
 
-fn words(outage: &Outage, service: &str) -> String {
+fn words(outage: &Outage, service: &About) -> Sentence {
     let port = outage.port;
     if outage.is_refused {
-        format!("service `{service}` does not listen on port {port}, or only on 127.0.0.1")
+        sentence!(
+            "service `{service}` does not listen on port {port}, or only on 127.0.0.1",
+            service,
+            port
+        )
     } else {
-        format!("service `{service}` hangs, or can't be reached at port {port}")
+        sentence!("service `{service}` hangs, or can't be reached at port {port}", service, port)
     }
 }
 

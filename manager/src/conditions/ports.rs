@@ -4,7 +4,7 @@ use super::cluster::is_restarting;
 use super::inputs::{Finding, Inputs, listed};
 use crate::netfeed::is_ingress_node;
 use shoal_model::Node;
-use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::condition::{ConditionKind as Kind, Involved, Severity, Subject};
 use shoal_model::ingress::PROXY_PORTS;
 use shoal_model::route::RouteTls;
 use shoal_rules::ingress_ports::Barrier;
@@ -26,7 +26,7 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
     let about = inputs.about(Subject::Cluster, "cluster", None);
     let finding = |severity, reason: &str, command| {
         about
-            .warning(Kind::RoutePortsClosed, reason, command)
+            .plain_warning(Kind::RoutePortsClosed, reason, command)
             .graded(severity, true)
             .after(PORTS_GRACE)
     };
@@ -44,7 +44,8 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
         let reason = format!(
             "no route is served, because {how}; the node label `shoal.ingress=true` makes one"
         );
-        return Some(finding(Severity::Critical, &reason, "shoal node ls"));
+        let cause = inputs.dead_node(all.iter().map(|node| node.id));
+        return Some(finding(Severity::Critical, &reason, "shoal node ls").caused_by(cause));
     }
     let standing = |node: &Node| inputs.memory.ingress.get(&node.id);
     // Port 80 also redirects to HTTPS and answers the challenges of certificates. Port 443 has no other use.
@@ -73,16 +74,17 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
     );
     let command = if has_firewall { "shoal net check" } else { "shoal route ls" };
     let problem = up.iter().find_map(|node| standing(node)?.problem.as_deref());
-    Some(finding(severity, &parts.join("; "), command).quoting(problem.unwrap_or_default()))
+    let closed = up.iter().filter(|node| barrier(node, 0).or(barrier(node, 1)).is_some());
+    let found = finding(severity, &parts.join("; "), command);
+    let found = found.involving(closed.map(|node| Involved::Node(node.id)));
+    Some(found.quoting(problem.unwrap_or_default()))
 }
 
-/// Whether the stored condition is about a port of this node that routes need. A long list is cut, and may hide any node.
+/// Whether the stored condition is about a port of this node that routes need.
 pub(crate) fn is_reported_closed(state: &State, node: &Node) -> bool {
-    state.condition(Kind::RoutePortsClosed, Subject::Cluster).is_some_and(|stored| {
-        let reason = stored.reason();
-        stored.severity > Severity::Notice
-            && (reason.contains(&named(node)) || reason.contains("` and "))
-    })
+    state
+        .condition(Kind::RoutePortsClosed, Subject::Cluster)
+        .is_some_and(|stored| stored.severity > Severity::Notice && stored.involves_node(node))
 }
 
 fn named(node: &Node) -> String {

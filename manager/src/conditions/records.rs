@@ -38,7 +38,7 @@ fn taken(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
          use `shoal ingress dns update --ignore-add`, and otherwise `shoal ingress dns adopt`"
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
-    Some(about.warning(Kind::DnsNameTaken, &reason, COMMAND).after(GRACE))
+    Some(about.plain_warning(Kind::DnsNameTaken, &reason, COMMAND).after(GRACE))
 }
 
 /// A provider that fails while no record needs a change is usually back before anybody could act.
@@ -54,7 +54,7 @@ fn failing(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     let reason = format!("the DNS records of {} can't be read or changed{effect}", quoted(names));
     let about = inputs.about(Subject::Cluster, "cluster", None);
     let finding =
-        about.warning(Kind::DnsRecordsFailing, &reason, COMMAND).quoting(failure.reveal());
+        about.plain_warning(Kind::DnsRecordsFailing, &reason, COMMAND).quoting(failure.reveal());
     let grace = if is_late || misleads { GRACE } else { MINUTE * 10 };
     Some(finding.graded(Severity::Critical, misleads).after(grace))
 }
@@ -66,7 +66,7 @@ fn waiting(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
         quoted(names)
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
-    Some(about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE))
+    Some(about.plain_warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE))
 }
 
 /// The records name only nodes that are out of service, although others serve.
@@ -86,7 +86,7 @@ fn stranded(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
         listed(serving.iter().map(|id| format!("`{}`", inputs.state.node_name(*id))))
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
-    let finding = about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls");
+    let finding = about.plain_warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls");
     Some(finding.graded(Severity::Critical, addresses.is_empty()).after(GRACE))
 }
 
@@ -103,7 +103,7 @@ fn silent(inputs: &Inputs<'_>) -> Option<Finding> {
         listed(named)
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
-    Some(about.warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE * 2))
+    Some(about.plain_warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE * 2))
 }
 
 fn quoted(names: &[&DnsName]) -> String {

@@ -17,6 +17,7 @@ pub(crate) fn ended(state: &State, condition: &Condition) -> Condition {
     let mut ended = Condition::new(kind, (subject, &condition.name), severity, since, &reason, "");
     ended.stack.clone_from(&condition.stack);
     ended.release.clone_from(&condition.release);
+    ended.cause = condition.cause;
     ended
 }
 

@@ -1,6 +1,9 @@
 //! How each place of a service stands: a slot, or a node of a global service.
 
-use super::inputs::{Cause, GRACE};
+use super::inputs::{GRACE, Why};
+use shoal_model::condition::Cause;
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Availability, NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
@@ -131,14 +134,14 @@ impl<'a> ReplicaTasks<'a> {
             || self.wanted().any(|task| self.is_starting(task, now) || self.is_resting(task))
     }
 
-    /// What keeps it from serving, in the words of the scheduler or of a node.
-    pub(super) fn cause(&self) -> Option<Cause> {
+    /// What keeps it from serving, in the words of the scheduler or of a node, and as a value.
+    pub(super) fn obstacle(&self) -> Option<(Why, Option<Cause>)> {
         let newest = self.wanted().next_back().or(self.tasks.last().copied())?;
-        if let Some(cause) = self.drained_holder(newest) {
-            return Some(cause);
+        if let Some((node_id, words)) = self.drained_holder(newest) {
+            return Some((Why::Own(words), Some(Cause::NodeDrained(node_id))));
         }
-        if let Some(words) = stranded::describe(self.state, newest) {
-            return Some(Cause::Own(words));
+        if let Some((node_id, words)) = stranded::describe(self.state, newest) {
+            return Some((Why::Own(words), Some(Cause::NodeDown(node_id))));
         }
         let refusals = &newest.status.refusals;
         if let Some(main) = refusals.iter().max_by_key(|refusal| refusal.nodes) {
@@ -148,23 +151,29 @@ impl<'a> ReplicaTasks<'a> {
             if let Some(absent) = absent.filter(|absent| absent.filter != main.filter) {
                 whole.reason = format!("{}; {}", main.reason, absent.reason);
             }
-            return Some(Cause::from(&whole));
+            return Some((Why::from(&whole), self.lost_node()));
         }
         if let Some(node_id) = newest.node_id.filter(|_| !self.is_node_up(newest)) {
-            return Some(Cause::Own(format!("{} is down", self.state.node_in_words(node_id))));
+            let node = Sentence::public(self.state.node_in_words(node_id));
+            return Some((
+                Why::Own(sentence!("{node} is down", node)),
+                Some(Cause::NodeDown(node_id)),
+            ));
         }
         let mut tried = [newest].into_iter().chain(self.last_end(newest));
         let error = tried.find(|task| !task.status.err.is_empty()).map(|it| it.status.err.clone());
-        Some(
-            error.map_or_else(
-                || Cause::Own(format!("`{}` is not ready", newest.name())),
-                Cause::Quoted,
-            ),
-        )
+        let unready = || Why::Own(sentence!("`{newest}` is not ready", newest));
+        Some((error.map_or_else(unready, Why::Quoted), None))
+    }
+
+    /// The node on which it last had a task, if that is down.
+    fn lost_node(&self) -> Option<Cause> {
+        let id = self.tasks.iter().rev().find_map(|task| task.node_id)?;
+        self.state.node(id)?.is_down().then_some(Cause::NodeDown(id))
     }
 
     /// Docker's client drains a node without a place for a warning, so this is where its user learns what has happened.
-    fn drained_holder(&self, task: &Task) -> Option<Cause> {
+    fn drained_holder(&self, task: &Task) -> Option<(NodeId, Sentence)> {
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
         let drained = self.state.nodes().filter(|node| {
             task.node_id.is_none()
@@ -175,11 +184,13 @@ impl<'a> ReplicaTasks<'a> {
             drained.flat_map(|node| self.state.volumes_by_node(node.id)).find(|volume| {
                 volume.bound_slots.contains(&slot) && task.spec.mount_of(&volume.name).is_some()
             })?;
-        Some(Cause::Own(format!(
-            "node `{}` is drained, and has its volume `{}`; activate the node, or move the volume",
-            self.state.node_name(volume.node_id),
-            volume.name
-        )))
+        let words = sentence!(
+            "node `{node}` is drained, and has its volume `{volume}`; activate the node, or move \
+             the volume",
+            node = Sentence::public(self.state.node_name(volume.node_id)),
+            volume
+        );
+        Some((volume.node_id, words))
     }
 
     fn is_node_up(&self, task: &Task) -> bool {

@@ -2,7 +2,9 @@
 
 use super::inputs::{About, Finding, Inputs};
 use shoal_model::Service;
-use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::condition::{ConditionKind as Kind, Involved, Severity, Subject};
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_rules::judge::Degree;
 use std::time::Duration;
 
@@ -17,13 +19,22 @@ pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> 
         let stored = stored.filter(|_| !inputs.failing.are_complete)?;
         return Some(Finding { condition: (**stored).clone(), grace: Duration::ZERO });
     };
-    let what = alarm.route.as_ref().map_or("the canary".to_owned(), |key| format!("route `{key}`"));
+    let (what, routes) = match &alarm.route {
+        Some(key) => (
+            sentence!("route `{key}`", key = Sentence::owned(key, service.stack())),
+            Involved::Route(key.clone()),
+        ),
+        None => (Sentence::public("the canary"), Involved::AllRoutes),
+    };
     let share = match alarm.degree {
         Degree::Many => "many",
         Degree::Most => "most",
     };
-    let reason = format!("{what} of service `{}` fails {share} of its requests", about.name);
-    let command = format!("shoal svc logs --since 5m --tail 20 {}", about.argument());
+    let reason =
+        sentence!("{what} of service `{about}` fails {share} of its requests", what, about, share);
+    let command =
+        sentence!("shoal svc logs --since 5m --tail 20 {argument}", argument = about.argument());
     let is_out = alarm.route.is_some() && alarm.degree == Degree::Most;
-    Some(about.warning(Kind::RouteFailing, &reason, &command).graded(Severity::Critical, is_out))
+    let finding = about.warning(Kind::RouteFailing, &reason, &command).involving([routes]);
+    Some(finding.graded(Severity::Critical, is_out))
 }

@@ -1,8 +1,10 @@
 //! The rules for the routes of Traefik's labels.
 
-use super::inputs::{About, Finding, GRACE, Inputs, listed};
+use super::inputs::{About, Finding, GRACE, Inputs, listed, listed_names};
 use shoal_model::Service;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::traefik::LabelRouteState;
 use std::collections::BTreeSet;
 
@@ -11,10 +13,13 @@ pub(super) fn closed(inputs: &Inputs<'_>, about: &About, service: &Service) -> O
     let settings = inputs.state.traefik_settings()?;
     let closed = inputs.state.closed_label_routes(service.id);
     let gravest = closed.iter().max_by_key(|report| report.state)?;
-    let names = BTreeSet::from_iter(closed.iter().map(|report| format!("`{}`", report.name)));
+    let mut names = Vec::from_iter(closed.iter().map(|report| report.name.as_str()));
+    names.sort_by_cached_key(|name| format!("`{name}`"));
+    names.dedup();
+    let routers = listed_names(names.into_iter().map(Sentence::name));
     let reason =
-        format!("Traefik's labels leave {} of service `{}` closed", listed(names), about.name);
-    let command = format!("shoal svc explain {}", about.argument());
+        sentence!("Traefik's labels leave {routers} of service `{about}` closed", routers, about);
+    let command = sentence!("shoal svc explain {argument}", argument = about.argument());
     let is_meant = settings.is_reviewed && gravest.state == LabelRouteState::KeptBack;
     // A stack may release a router before the service that defines its middleware.
     Some(
@@ -42,6 +47,6 @@ pub(super) fn unreviewed(inputs: &Inputs<'_>) -> Option<Finding> {
     };
     let about = inputs.about(Subject::Cluster, "cluster", None);
     let finding =
-        about.warning(Kind::RoutesUnreviewed, &reason, "shoal swarm update --traefik-labels");
+        about.plain_warning(Kind::RoutesUnreviewed, &reason, "shoal swarm update --traefik-labels");
     Some(finding.graded(if is_exposed { Severity::Critical } else { Severity::Notice }, true))
 }

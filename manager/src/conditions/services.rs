@@ -1,20 +1,26 @@
 //! The rules for services: replicas, crashes and updates.
 
-use super::inputs::{About, Cause, DAY, Finding, GRACE, HOUR, Inputs};
+use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, Why};
 use super::jobs;
 use super::replicas::{ReplicaTasks, Replicas, count, places};
-use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::condition::{
+    Cause, Condition, ConditionKind as Kind, Involved, Severity, Subject,
+};
 use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::netstate::STACK_LABEL;
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::stack::{Fate, Role, StayReason};
 use shoal_model::task::ExitCause;
-use shoal_model::{Service, Task, TaskState};
+use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_rules::arguments::is_plain;
 use shoal_rules::crashes::Crashes;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
 use shoal_rules::rollback::outdated_secret;
 use shoal_rules::volumes::{nested, writers};
 use std::sync::Arc;
+
+const OUTAGES: [Kind; 2] = [Kind::ReplicasMissing, Kind::CrashLoop];
 
 pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>> {
     if service.pending_delete {
@@ -37,9 +43,9 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
     };
     let mut found = symptoms(&about);
     if found.iter().any(Option::is_some)
-        && let Some(database) = dead_database(inputs, service)
+        && let Some((database, cause)) = dead_database(inputs, service)
     {
-        found = symptoms(&about.suspecting(&database.spec.name));
+        found = symptoms(&about.suspecting(database, cause));
     }
     found.extend([
         out_of_memory(inputs, &about, service),
@@ -54,35 +60,44 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
     if spec.job.is_none() {
         found.push(missing_replicas(inputs, &about, service, &places, &crashes));
     }
-    let is_reported = found.iter().flatten().map(|finding| &finding.condition).any(|condition| {
-        matches!(condition.kind, Kind::ReplicasMissing | Kind::CrashLoop)
-            && condition.severity == Severity::Critical
-    });
-    found.push(super::outages::unanswered(inputs, &about, service, is_reported));
+    let mut outages: Vec<_> = found.iter_mut().flatten().map(|it| &mut it.condition).collect();
+    outages.retain(|condition| is_outage(condition));
+    for outage in &mut outages {
+        outage.cause.get_or_insert(Cause::ServiceDown(service.id));
+    }
+    let reported = outages.last().and_then(|outage| outage.cause);
+    found.push(super::outages::unanswered(inputs, &about, service, reported));
     found
 }
 
-/// A service with data in the same stack that is reported as down. Two services with data never suspect each other.
-fn dead_database<'a>(inputs: &Inputs<'a>, service: &Service) -> Option<&'a Service> {
-    let state = inputs.state;
-    let stack = service.stack().filter(|_| !service.spec.task.writes_data())?;
-    let is_down = |other: &Service| {
-        [Kind::ReplicasMissing, Kind::CrashLoop].into_iter().any(|kind| {
-            let condition = state.condition(kind, Subject::Service(other.id));
-            condition.is_some_and(|condition| condition.severity == Severity::Critical)
-        })
-    };
-    let mut others = state.services_of_stack(stack).into_iter();
-    others.find(|other| other.spec.task.writes_data() && is_down(other))
+/// Whether the condition says that no replica of its service serves.
+fn is_outage(condition: &Condition) -> bool {
+    OUTAGES.contains(&condition.kind) && condition.severity == Severity::Critical
 }
 
-fn explain(about: &About) -> String {
-    format!("shoal svc explain {}", about.argument())
+/// A service with data in the same stack that is reported as down, and the cause of that.
+/// Two services with data never suspect each other.
+fn dead_database<'a>(
+    inputs: &Inputs<'a>,
+    service: &Service,
+) -> Option<(&'a Service, Option<Cause>)> {
+    let state = inputs.state;
+    let stack = service.stack().filter(|_| !service.spec.task.writes_data())?;
+    let others = state.services_of_stack(stack).into_iter();
+    others.filter(|other| other.spec.task.writes_data()).find_map(|other| {
+        let stored = OUTAGES.map(|kind| state.condition(kind, Subject::Service(other.id)));
+        let outage = stored.into_iter().flatten().find(|condition| is_outage(condition))?;
+        Some((other, outage.cause))
+    })
+}
+
+fn explain(about: &About) -> Sentence {
+    sentence!("shoal svc explain {argument}", argument = about.argument())
 }
 
 /// `--tail` counts for each task, so tasks that ended before this crash loop are left out by their time.
-fn logs(about: &About) -> String {
-    format!("shoal svc logs --since 1h --tail 20 {}", about.argument())
+fn logs(about: &About) -> Sentence {
+    sentence!("shoal svc logs --since 1h --tail 20 {argument}", argument = about.argument())
 }
 
 fn missing_replicas(
@@ -106,10 +121,11 @@ fn missing_replicas(
     if ready + excused.len() as u64 >= desired {
         return None;
     }
-    let cause = missing.first().and_then(|place| place.cause());
-    let reason = format!("service `{}` has {ready} of {desired} replicas", about.name);
-    let finding = about.caused(Kind::ReplicasMissing, &reason, cause, &explain(about));
-    Some(finding.graded(Severity::Critical, ready == 0).after(GRACE))
+    let (why, cause) = missing.first().and_then(|place| place.obstacle()).unzip();
+    let reason =
+        sentence!("service `{about}` has {ready} of {desired} replicas", about, ready, desired);
+    let finding = about.explained(Kind::ReplicasMissing, &reason, why, &explain(about));
+    Some(finding.caused_by(cause.flatten()).graded(Severity::Critical, ready == 0).after(GRACE))
 }
 
 fn crash_loop(
@@ -120,9 +136,14 @@ fn crash_loop(
     crashes: &Crashes<'_>,
 ) -> Option<Finding> {
     let task = inputs.state.tasks_by_service(service.id).find(|task| crashes.is_looping(task))?;
-    let reason = format!("service `{}` keeps crashing", about.name);
-    let cause = crashes.last_cause(task);
-    let cause = cause.map(if crashes.has_own_words(task) { Cause::Own } else { Cause::Quoted });
+    let reason = sentence!("service `{about}` keeps crashing", about);
+    let why = crashes.last_cause(task).map(|text| {
+        if crashes.has_own_words(task) {
+            Why::Own(Sentence::unmarked(text))
+        } else {
+            Why::Quoted(text)
+        }
+    });
     // A program that is killed for lack of memory logs nothing about it.
     let command = if task.status.exits.last().is_some_and(|it| it.cause == ExitCause::OutOfMemory) {
         explain(about)
@@ -131,7 +152,9 @@ fn crash_loop(
     };
     let is_out = service.spec.job.is_none()
         && places.iter().all(|place| place.wanted().any(|task| crashes.is_looping(task)));
-    Some(about.caused(Kind::CrashLoop, &reason, cause, &command).graded(Severity::Critical, is_out))
+    Some(
+        about.explained(Kind::CrashLoop, &reason, why, &command).graded(Severity::Critical, is_out),
+    )
 }
 
 /// A change of the tasks' spec, such as a higher limit, ends it at once.
@@ -149,29 +172,29 @@ fn out_of_memory(inputs: &Inputs<'_>, about: &About, service: &Service) -> Optio
         })
         .find(|task| was_killed(task))?;
     let why = match task.spec.resources.limits.memory_bytes >> 20 {
-        0 => "because its node ran out of memory".to_owned(),
-        limit => format!("for lack of memory; its limit is {limit} MiB"),
+        0 => Sentence::public("because its node ran out of memory"),
+        limit => sentence!("for lack of memory; its limit is {limit} MiB", limit),
     };
-    let reason = format!("a task of service `{}` was killed {why}", about.name);
+    let reason = sentence!("a task of service `{about}` was killed {why}", about, why);
     Some(about.warning(Kind::OutOfMemory, &reason, &explain(about)))
 }
 
 fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let status = service.update_status.as_ref().filter(|status| status.canary.is_none())?;
-    let stuck = |how: &str, cause: Cause| {
-        let reason = format!("the update of service `{}` {how}", about.name);
-        about.caused(Kind::UpdateStuck, &reason, Some(cause), &explain(about))
+    let stuck = |how: &'static str, why: Why| {
+        let reason = sentence!("the update of service `{about}` {how}", about, how);
+        about.explained(Kind::UpdateStuck, &reason, Some(why), &explain(about))
     };
     if status.state.is_paused() {
-        let cause = Cause::Quoted(status.message.trim_start_matches("update paused: ").to_owned());
-        return Some(stuck("has paused", cause).graded(Severity::Notice, status.held));
+        let why = Why::Quoted(status.why_paused().to_owned());
+        return Some(stuck("has paused", why).graded(Severity::Notice, status.held));
     }
     let found =
         status.state.is_moving().then(|| obstacle(inputs.state, service, inputs.now.into()));
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
     let refusal = task.status.refusals.iter().max_by_key(|refusal| refusal.nodes);
-    let cause = refusal.map_or_else(|| Cause::Quoted(task.status.err.clone()), Cause::from);
-    Some(stuck("is stuck", cause).after(GRACE))
+    let why = refusal.map_or_else(|| Why::Quoted(task.status.err.clone()), Why::from);
+    Some(stuck("is stuck", why).after(GRACE))
 }
 
 /// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant, so this is a notice.
@@ -180,18 +203,21 @@ fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Optio
         return None;
     }
     let (volume, other) = writers::older_writer(inputs.state, service)?;
-    let reason = format!(
-        "service `{}` is a second writer of volume `{volume}`, beside `{other}`",
-        about.name
+    let reason = sentence!(
+        "service `{about}` is a second writer of volume `{volume}`, beside `{other}`",
+        about,
+        volume,
+        other
     );
-    let finding = about.warning(Kind::SecondWriter, &reason, "shoal volume ls --cluster");
+    let finding =
+        about.warning(Kind::SecondWriter, &reason, &Sentence::public("shoal volume ls --cluster"));
     Some(finding.graded(Severity::Notice, true))
 }
 
 /// The note is itself written only after a grace period.
 fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
     let problem = service.automation.notes().find(|note| note.is_problem)?;
-    let reason = format!("the automation of service `{}` has stalled", about.name);
+    let reason = sentence!("the automation of service `{about}` has stalled", about);
     Some(about.warning(Kind::AutomationStalled, &reason, &explain(about)).quoting(&problem.text))
 }
 
@@ -203,22 +229,41 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
         // A stack counts its versions by itself, and the condition names that one. A second number would only confuse.
         let reason = if service.spec.labels.contains_key(STACK_LABEL) {
             let what = if was_canary(inputs, service, failed) { "canary" } else { "update" };
-            format!("the {what} of service `{}` was rolled back", about.name)
+            sentence!("the {what} of service `{about}` was rolled back", what, about)
         } else {
-            format!("version {} of service `{}` was rolled back", failed.number, about.name)
+            sentence!(
+                "version {number} of service `{about}` was rolled back",
+                number = failed.number,
+                about
+            )
         };
         let reason = match outdated_secret(inputs.state, service) {
-            Some(name) => format!("{reason}, with the previous data of secret `{name}`"),
+            Some(name) => sentence!(
+                "{reason}, with the previous data of secret `{name}`",
+                reason,
+                name = Sentence::name(name)
+            ),
             None => reason,
         };
-        let cause = status.message.trim_start_matches("update rolled back: ");
-        let command = failure_command(inputs, about, service, failed);
+        let (command, log) = failure_command(inputs, about, service, failed);
         // Numbers are nobody's words, so alerts may have them.
-        let cause = status
-            .score
-            .map_or_else(|| Cause::Quoted(cause.to_owned()), |score| Cause::Own(score.to_string()));
-        about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command)
+        let why = status.score.map_or_else(
+            || Why::Quoted(status.why_rolled_back().to_owned()),
+            |score| Why::Own(Sentence::public(score)),
+        );
+        let finding = about.explained(Kind::UpdateRolledBack, &reason, Some(why), &command);
+        let culprit = culprit(inputs, service, failed.number).unwrap_or(service.id);
+        finding.involving(log).caused_by(Some(Cause::UpdateFailed(culprit)))
     })
+}
+
+/// The service that has failed the deployment which gave `service` this version.
+fn culprit(inputs: &Inputs<'_>, service: &Service, version: u64) -> Option<ServiceId> {
+    let deployment = &inputs.state.stack_by_name(service.stack()?)?.deployment;
+    let member = deployment.members.iter().find(|member| member.id == Some(service.id))?;
+    member.change.filter(|change| change.version == version)?;
+    let failed = deployment.reversal.as_ref()?.cause.as_deref()?;
+    Some(inputs.state.service_by_name(failed)?.id)
 }
 
 /// Only a stack remembers that, until its next deployment.
@@ -238,7 +283,7 @@ fn failure_command(
     about: &About,
     service: &Service,
     failed: &SpecVersion,
-) -> String {
+) -> (Sentence, Option<Involved>) {
     let is_of_version = |task: &&Arc<Task>| {
         task.meta.created_at >= failed.created_at && task.spec_version < service.spec_version
     };
@@ -249,10 +294,13 @@ fn failure_command(
     });
     match telling {
         Some(task) if task.status.container.is_some() || has_crashed(task) => {
-            format!("shoal svc logs --tail 50 {}", task.id)
+            let id = Sentence::owned(task.id, task.stack());
+            (sentence!("shoal svc logs --tail 50 {id}", id), Some(Involved::LogOf(task.id)))
         }
-        Some(_) => format!("shoal svc ps --no-trunc {}", about.argument()),
-        None => format!("shoal svc logs {}", about.argument()),
+        Some(_) => {
+            (sentence!("shoal svc ps --no-trunc {argument}", argument = about.argument()), None)
+        }
+        None => (sentence!("shoal svc logs {argument}", argument = about.argument()), None),
     }
 }
 
@@ -262,29 +310,35 @@ fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<
     let stack = inputs.state.stack_by_name(service.spec.labels.get(STACK_LABEL)?)?;
     let reversal = stack.deployment.reversal.as_ref()?;
     let member = stack.deployment.members.iter().find(|member| member.id == Some(service.id))?;
-    let Some(Fate::Stays(why)) = &member.fate else { return None };
+    let Some(Fate::Stays(stay)) = &member.fate else { return None };
     let failed = reversal.cause.as_deref()?;
     let is_news = inputs.now.since(reversal.started_at) < DAY
         && member.change?.version == service.history.replaced + 1;
-    let cause = match why {
+    let why = match stay {
         StayReason::IsJob | StayReason::WasChanged => return None,
-        StayReason::Refused(_) => Cause::Quoted(why.to_string()),
-        StayReason::AfterJob(job) => Cause::Own(format!(
-            "job `{job}` has already run, and the previous version may not work with its changes"
+        StayReason::Refused(_) => Why::Quoted(stay.to_string()),
+        StayReason::AfterJob(job) => Why::Own(sentence!(
+            "job `{job}` has already run, and the previous version may not work with its \
+             changes",
+            job = Sentence::name(job)
         )),
-        StayReason::HasData | StayReason::IsNew => Cause::Own(why.to_string()),
+        StayReason::HasData | StayReason::IsNew => Why::Own(Sentence::public(stay)),
     };
-    let reason = format!(
-        "service `{}` keeps version {} of stack `{}`, although that deployment was rolled back",
-        about.name, stack.current.number, stack.name
+    let reason = sentence!(
+        "service `{about}` keeps version {number} of stack `{stack}`, although that deployment \
+         was rolled back",
+        about,
+        number = stack.current.number,
+        stack = Sentence::owned(&stack.name, Some(&stack.name))
     );
     // The service that has failed has the warning, and comes first.
-    let is_bystander = failed != service.spec.name && !matches!(why, StayReason::Refused(_));
+    let is_bystander = failed != service.spec.name && !matches!(stay, StayReason::Refused(_));
     let command = if is_bystander && is_plain(failed) {
-        format!("shoal svc explain {failed}")
+        sentence!("shoal svc explain {failed}", failed = Sentence::name(failed))
     } else {
         explain(about)
     };
-    let finding = about.caused(Kind::UpdateRolledBack, &reason, Some(cause), &command);
-    is_news.then(|| finding.graded(Severity::Notice, is_bystander))
+    let finding = about.explained(Kind::UpdateRolledBack, &reason, Some(why), &command);
+    let cause = culprit(inputs, service, member.change?.version).map(Cause::UpdateFailed);
+    is_news.then(|| finding.caused_by(cause).graded(Severity::Notice, is_bystander))
 }

@@ -1,10 +1,11 @@
 //! The rules for volumes and their standby copies.
 
 use super::backups::{self, Protected};
-use super::inputs::{About, Finding, GRACE, Inputs};
+use super::inputs::{About, Finding, GRACE, Inputs, volume_argument};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
-use shoal_rules::arguments;
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_rules::volumes::failover::sound_copies;
 use shoal_rules::volumes::stamps;
 use std::time::Duration;
@@ -25,13 +26,17 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;
     }
-    let argument = arguments::volume(inputs.state, volume);
-    let what = format!("volume `{}` on {}", volume.name, inputs.state.place(volume.node_id));
-    let command = format!("shoal volume backup {argument}");
+    let argument = volume_argument(inputs.state, volume);
+    let what = sentence!(
+        "volume `{volume}` on {place}",
+        volume,
+        place = Sentence::public(inputs.state.place(volume.node_id))
+    );
+    let command = sentence!("shoal volume backup {argument}", argument);
     let is_node_down = is_node_down(inputs, volume);
     let protected = Protected { about: &about, what: &what, command: &command, is_node_down };
     findings.extend(backups::of_volume(inputs, &protected, volume, &argument));
-    let command = format!("shoal volume inspect --cluster {argument}");
+    let command = sentence!("shoal volume inspect --cluster {argument}", argument);
     findings.push(late_copies(inputs, &about, volume, (&what, &command)));
     findings.extend(super::failover::of(inputs, &about, volume, &argument));
     findings.push(low_room(inputs, &about, volume, &command));
@@ -50,12 +55,18 @@ fn missing_data(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<F
     } else {
         ("adopt other data, or reset it", "inspect --cluster")
     };
-    let reason = format!(
-        "the data of volume `{}` is missing on {}; unless its disk is only not mounted, {way_out}",
-        volume.name,
-        inputs.state.place(volume.node_id)
+    let reason = sentence!(
+        "the data of volume `{volume}` is missing on {place}; unless its disk is only not \
+         mounted, {way_out}",
+        volume,
+        place = Sentence::public(inputs.state.place(volume.node_id)),
+        way_out
     );
-    let command = format!("shoal volume {verb} {}", arguments::volume(inputs.state, volume));
+    let command = sentence!(
+        "shoal volume {verb} {argument}",
+        verb,
+        argument = volume_argument(inputs.state, volume)
+    );
     let of_copy = volume.status.copies.iter().find_map(|copy| copy.problem.as_deref());
     let finding = about
         .warning(Kind::VolumeDataMissing, &reason, &command)
@@ -68,10 +79,19 @@ fn is_node_down(inputs: &Inputs<'_>, volume: &Volume) -> bool {
 }
 
 /// Names the first image that lacks room. The holder's comes before those of the standbys.
-fn low_room(inputs: &Inputs<'_>, about: &About, volume: &Volume, command: &str) -> Option<Finding> {
+fn low_room(
+    inputs: &Inputs<'_>,
+    about: &About,
+    volume: &Volume,
+    command: &Sentence,
+) -> Option<Finding> {
     let (node_id, shortage) = volume.status.shortages.first()?;
     let trouble = shortage.describe(&inputs.state.node_name(*node_id));
-    let reason = format!("volume `{}` is short of room, as {trouble}", volume.name);
+    let reason = sentence!(
+        "volume `{volume}` is short of room, as {trouble}",
+        volume,
+        trouble = Sentence::public(trouble)
+    );
     Some(about.warning(Kind::VolumeRoomLow, &reason, command).after(GRACE))
 }
 
@@ -79,7 +99,7 @@ fn late_copies(
     inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
-    (what, command): (&str, &str),
+    (what, command): (&Sentence, &Sentence),
 ) -> Option<Finding> {
     let policy = volume.policy.copies.as_ref()?;
     let status = &volume.status;
@@ -92,17 +112,24 @@ fn late_copies(
         let problem = copy.problem.as_ref()?;
         Some(format!("the copy on `{}`: {problem}", inputs.state.node_name(copy.node_id)))
     });
-    let cause = status.problem.as_deref().or(of_copy.as_deref());
+    let problem = status.problem.as_deref().or(of_copy.as_deref());
     // The first transfer takes as long as the data needs.
     let is_down = is_node_down(inputs, volume);
-    let is_first = cause.is_none() && volume.whole_copies().count() == recent && !is_down;
+    let is_first = problem.is_none() && volume.whole_copies().count() == recent && !is_down;
     let state = match (is_first, is_down) {
         (true, _) => "; the others are being made",
         (false, true) => ", because its node is down",
         (false, false) => "",
     };
-    let reason = format!("{what} has {recent} of {} recent standby copies{state}", policy.count);
+    let reason = sentence!(
+        "{what} has {recent} of {wanted} recent standby copies{state}",
+        what,
+        recent,
+        wanted = policy.count,
+        state
+    );
     let finding =
-        about.warning(Kind::CopyLate, &reason, command).quoting(cause.unwrap_or_default());
-    Some(finding.graded(Severity::Notice, is_first).after(GRACE))
+        about.warning(Kind::CopyLate, &reason, command).quoting(problem.unwrap_or_default());
+    let nodes = [volume.node_id].into_iter().chain(status.copies.iter().map(|copy| copy.node_id));
+    Some(finding.caused_by(inputs.dead_node(nodes)).graded(Severity::Notice, is_first).after(GRACE))
 }

@@ -400,8 +400,8 @@ fn explain_task(
         }
         explain_waiting(state, task, &mut explanation);
         // It does not matter why the other nodes would refuse a task whose data is elsewhere.
-        if let Some(reason) = stranded::describe(state, task) {
-            explanation.reason = reason;
+        if let Some((_, reason)) = stranded::describe(state, task) {
+            explanation.reason = reason.to_string();
             explanation.nodes.clear();
         }
     } else if status.state.is_terminal() && task.desired <= TaskState::Running {

@@ -236,6 +236,7 @@ impl ControlApi {
         let mut stream = opened.map_err(|err| Failure {
             error: rpc_error(ErrorCode::Unavailable, &err),
             effect: Effect::NoneYet,
+            sentence: None,
         })?;
         let first = async {
             stream.send(request).await?;
@@ -315,11 +316,15 @@ fn from_leader(error: RpcError) -> Failure {
         | ErrorCode::Unavailable
         | ErrorCode::Internal => Effect::None,
     };
-    Failure { error, effect }
+    Failure { error, effect, sentence: None }
 }
 
 fn lost(err: &StreamError) -> Failure {
-    Failure { error: rpc_error(ErrorCode::OutcomeUnknown, err), effect: Effect::Unknown }
+    Failure {
+        error: rpc_error(ErrorCode::OutcomeUnknown, err),
+        effect: Effect::Unknown,
+        sentence: None,
+    }
 }
 
 fn unknown(reason: &str) -> Failure {
@@ -329,6 +334,7 @@ fn unknown(reason: &str) -> Failure {
             format!("the outcome of the change is unknown: {reason}"),
         ),
         effect: Effect::Unknown,
+        sentence: None,
     }
 }
 
@@ -340,6 +346,7 @@ fn no_leader() -> Failure {
              other",
         ),
         effect: Effect::NoneYet,
+        sentence: None,
     }
 }
 

@@ -199,23 +199,13 @@ fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = &Condition> 
     grave.map(|condition| &**condition)
 }
 
-/// Whether one of these [`conditions`] is about `route`. A service has one of each kind, whose reason names the routes.
+/// Whether one of these [`conditions`] is about `route`. A service has one of each kind.
 fn concerns(state: &State, condition: &Condition, service: &Service, route: &RouteSpec) -> bool {
     if condition.subject == Subject::Cluster {
         return true;
     }
     let routes = state.routes_of(service.id).map(|other| other.spec);
-    let named = routes.filter(|other| condition.reason().contains(&format!("`{}`", other.key)));
-    let named = Vec::from_iter(named);
-    // A long list is cut. Where no task answers at a port, that holds for all routes to the port.
-    let is_meant = |other: &&RouteSpec| {
-        other.key == route.key
-            || (condition.kind == ConditionKind::RouteUnanswered && other.port == route.port)
-    };
-    // The condition of a canary names no route. One that names only routes that were just removed is about no other.
-    let is_about_all =
-        !["route `", "routes `"].iter().any(|word| condition.reason().contains(word));
-    leads_to_tasks(route) && (is_about_all || named.iter().any(is_meant))
+    leads_to_tasks(route) && condition.involves_route(route, routes)
 }
 
 fn leads_to_tasks(route: &RouteSpec) -> bool {

@@ -14,7 +14,7 @@ use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, Timestamp};
-use shoal_rules::access::censor;
+use shoal_rules::access::worded_for;
 use shoal_wire::v1::status::{self as wire, Count, CureKind, Scope, Status};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -207,16 +207,12 @@ fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Stat
     let state = manager.store().view();
     let leader = manager.leader();
     let stored = state.conditions().filter(|condition| access.sees(condition.stack.as_deref()));
-    let stored = stored.map(|condition| Condition::clone(condition));
+    let stored = stored.map(|condition| &**condition);
     // Everybody must learn of a lost quorum, because the rest of the answer may then be out of date.
-    let conditions = stored.chain(manager.lost_quorum()).collect();
+    let lost_quorum = manager.lost_quorum();
+    let conditions = stored.chain(&lost_quorum).map(|it| worded_for(&state, access, it)).collect();
     // Without a leader nothing can be changed, so nothing can be cured.
-    let mut conditions = write(conditions, |it| leader.and_then(|_| cure(&state, it)));
-    for condition in &mut conditions {
-        for text in [&mut condition.reason, &mut condition.quote, &mut condition.command] {
-            censor(&state, access, text);
-        }
-    }
+    let conditions = write(conditions, |it| leader.and_then(|_| cure(&state, it)));
     let seen = state.services().filter(|service| access.sees(service.stack()));
     let services: Vec<_> = seen.filter_map(|service| replicas(&state, service)).collect();
     let managers = state.nodes().filter(|it| it.manager.is_some());
@@ -253,6 +249,7 @@ fn write(
     let write = |condition: Condition| wire::Condition {
         key: condition.key(),
         cure: cure_of(&condition).map(write_cure),
+        log_task: condition.log_task().map(|id| id.to_string()),
         reason: condition.reason().to_owned(),
         quote: condition.quote().reveal().to_owned(),
         meaning: meaning(&condition).to_owned(),

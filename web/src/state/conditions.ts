@@ -5,9 +5,8 @@ import { sentence } from "../format";
 
 export const kindName = (kind: string) => sentence(kind.replaceAll("_", " "));
 
-/** The name of the service, or the id of the task, whose log the condition's command reads. */
-export const logSource = ({ Command }: V1["Condition"]) =>
-  /^shoal svc logs (?:.* )?(\S+)$/.exec(Command)?.[1];
+/** The id of the task whose log the condition's command reads. */
+export const logSource = ({ LogTask }: V1["Condition"]) => LogTask;
 
 /** The silence that names this condition. It only decides what the page shows. */
 export function silenceOf({ Kind, Subject }: V1["Condition"], silences: V1["Silence"][] = []) {

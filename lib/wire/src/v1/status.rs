@@ -110,6 +110,8 @@ objects! {
     omitempty {
         /// What can safely be done about it now. It is absent if a person has to look first.
         cure: Option<Cure>,
+        /// The id of a task, if the command reads the log of only that one.
+        log_task: Option<String>,
     }
 
     /// What can safely be done about a condition. The caller's role may not allow it.

@@ -83,7 +83,10 @@ impl Gate {
 
     /// The failure as the caller may see it.
     pub fn failure(&self, state: &State, mut failure: Failure) -> Failure {
-        self.with_censor(state, |censor| censor.text(&mut failure.error.message));
+        self.with_censor(state, |censor| match failure.sentence.take() {
+            Some(sentence) => failure.error.message = censor.sentence(&sentence),
+            None => censor.text(&mut failure.error.message),
+        });
         failure
     }
 

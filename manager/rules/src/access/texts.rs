@@ -1,22 +1,27 @@
 //! Takes the names and the ids of hidden objects out of errors, warnings and explanations.
 //!
-//! The rules write these texts without knowing their reader, and the store keeps some of them. They name an object in
-//! backticks, so a quoted word counts as a name. Outside of backticks only an id does, and a word with an underscore.
+//! The rules write these texts without knowing their reader. A [`Sentence`] says which of its parts
+//! are names, so its wording does not matter. Any other text is searched: a word in backticks
+//! counts as a name, and outside of them only an id does, and a word with an underscore.
 
 use super::sight::Sight;
 use shoal_model::access::Access;
+use shoal_model::condition::Condition;
 use shoal_model::secret::SecretKind;
+use shoal_model::sentence::{Phrase, PhraseKind, Sentence};
 use shoal_model::task::Refusal;
 use shoal_store::State;
 
 /// Stands for a name or an id.
 const HIDDEN: &str = "<hidden>";
 
-/// Rewrites a stored text, such as the reason of a condition, for a reader who may not see all stacks.
-pub fn censor(state: &State, access: &Access, text: &mut String) {
-    if !access.sees(None) {
-        Censor { sight: Sight { state, access }, is_own_word: &|_| false }.text(text);
+/// The condition with its reason, its quote and its command as this reader may see them.
+pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Condition {
+    if access.sees(None) {
+        return condition.clone();
     }
+    let censor = Censor { sight: Sight { state, access }, is_own_word: &|_| false };
+    condition.reworded(|sentence| censor.sentence(sentence))
 }
 
 /// Rewrites the texts of one answer.
@@ -28,14 +33,20 @@ pub(super) struct Censor<'a> {
 }
 
 impl Censor<'_> {
+    pub(super) fn sentence(self, sentence: &Sentence) -> String {
+        let shown = |Phrase { text, kind }: &Phrase| match kind {
+            PhraseKind::Owned { stack } if !self.sight.sees(stack.as_deref()) => HIDDEN.to_owned(),
+            PhraseKind::Owned { .. } | PhraseKind::Public => text.clone(),
+            PhraseKind::Name => self.piece(text, true),
+            PhraseKind::Unmarked => self.searched(text),
+        };
+        sentence.phrases().iter().map(shown).collect()
+    }
+
     pub(super) fn text(self, text: &mut String) {
-        if text.is_empty() {
-            return;
+        if !text.is_empty() {
+            *text = self.searched(text);
         }
-        let pieces = text.split('`').enumerate();
-        let pieces: Vec<_> =
-            pieces.map(|(index, piece)| self.piece(piece, index % 2 == 1)).collect();
-        *text = pieces.join("`");
     }
 
     pub(super) fn texts<'t>(self, texts: impl IntoIterator<Item = &'t mut String>) {
@@ -44,6 +55,11 @@ impl Censor<'_> {
 
     pub(super) fn refusals(self, refusals: &mut [Refusal]) {
         self.texts(refusals.iter_mut().flat_map(|refusal| [&mut refusal.reason, &mut refusal.fix]));
+    }
+
+    fn searched(self, text: &str) -> String {
+        let pieces = text.split('`').enumerate();
+        Vec::from_iter(pieces.map(|(index, piece)| self.piece(piece, index % 2 == 1))).join("`")
     }
 
     fn piece(self, piece: &str, is_quoted: bool) -> String {

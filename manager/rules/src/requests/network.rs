@@ -8,6 +8,8 @@ use shoal_model::control::request::AttachContainer;
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::{Attachment, NetworkAttachment};
 use shoal_model::rpc::ErrorCode;
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence as _};
 use shoal_model::{Cluster, ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -43,51 +45,62 @@ pub fn surplus_leases(state: &State, id: NetworkId) -> Result<Vec<StoreAction>, 
 fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
     let network = state.network(id).ok_or_else(|| Failure::not_found("network", id))?;
     let name = &network.spec.name;
-    let refuse =
-        |what: String| Err(Failure::precondition(format!("network `{name}` is in use by {what}")));
+    let refuse = |what: Sentence| {
+        Err(Failure::blocked(sentence!(
+            "network `{name}` is in use by {what}",
+            name = Sentence::name(name),
+            what
+        )))
+    };
     let publishes = |service: &&Arc<Service>| {
         network.spec.ingress && !service.pending_delete && service.spec.needs_ingress_network()
     };
-    let publishers = names("service", state.services().filter(publishes).map(|it| &it.spec.name));
+    let publishers =
+        names("service", state.services().filter(publishes).map(|it| it.to_sentence()));
     if !publishers.is_empty() {
-        return refuse(format!("the published ports of {publishers}: remove them first"));
+        return refuse(sentence!(
+            "the published ports of {publishers}: remove them first",
+            publishers
+        ));
     }
     let (leaving, staying): (Vec<_>, Vec<_>) =
         state.services_in(id).partition(|service| service.pending_delete);
     if !staying.is_empty() {
-        let names = names("service", staying.iter().map(|service| &service.spec.name));
-        return refuse(format!("{names}: remove them first"));
+        let names = names("service", staying.iter().map(|service| service.to_sentence()));
+        return refuse(sentence!("{names}: remove them first", names));
     }
     let users = state.endpoints_in(id, network.subnets.ipv4);
     let users: Vec<_> = users.map(|(_, holder)| holder).collect();
     let tasks = users.iter().filter_map(|holder| match holder {
-        EndpointId::Task(id) => Some(state.task(*id)?.name()),
+        EndpointId::Task(id) => Some(state.task(*id)?.to_sentence()),
         EndpointId::Container(_) => None,
     });
     let containers = users.iter().filter_map(|holder| match holder {
         EndpointId::Task(_) => None,
-        EndpointId::Container(id) => Some(state.attachment(*id)?.name.clone()),
+        EndpointId::Container(id) => Some(Sentence::name(&state.attachment(*id)?.name)),
     });
     let containers = names("container", containers);
     if !containers.is_empty() {
-        return refuse(format!("{containers}: remove or disconnect them first"));
+        return refuse(sentence!("{containers}: remove or disconnect them first", containers));
     }
     let tasks = names("task", tasks);
     if !tasks.is_empty() {
         let silent = users.iter().filter_map(|holder| silent_node(state, *holder));
-        let silent = names("node", silent);
+        let silent = names("node", silent.map(Sentence::public));
         return refuse(if silent.is_empty() {
-            format!("{tasks}, still stopping: try again")
+            sentence!("{tasks}, still stopping: try again", tasks)
         } else {
-            format!(
+            sentence!(
                 "{tasks}, which may still be running on {silent}: bring it back, or remove it \
-                 with `node rm --force`"
+                 with `node rm --force`",
+                tasks,
+                silent
             )
         });
     }
     if leaving.iter().any(|service| !service.vips.is_empty()) {
-        let names = names("service", leaving.iter().map(|service| &service.spec.name));
-        return refuse(format!("{names}, still being removed: try again"));
+        let names = names("service", leaving.iter().map(|service| service.to_sentence()));
+        return refuse(sentence!("{names}, still being removed: try again", names));
     }
     Ok(network)
 }
@@ -112,18 +125,17 @@ fn silent_node(state: &State, holder: EndpointId) -> Option<String> {
 }
 
 /// ``services `a`, `b` and 4 more``; empty for none.
-fn names(kind: &str, names: impl Iterator<Item = impl AsRef<str>>) -> String {
-    let mut names: Vec<String> = names.map(|name| format!("`{}`", name.as_ref())).collect();
-    names.sort();
+fn names(kind: &'static str, names: impl Iterator<Item = Sentence>) -> Sentence {
+    let mut names: Vec<_> = names.map(|name| sentence!("`{name}`", name)).collect();
+    names.sort_by_cached_key(Sentence::to_string);
     names.dedup();
-    let plural = if names.len() == 1 { "" } else { "s" };
-    match names.len().checked_sub(NAMES_MAX) {
-        _ if names.is_empty() => String::new(),
-        None | Some(0) => format!("{kind}{plural} {}", names.join(", ")),
-        Some(more) => {
-            names.truncate(NAMES_MAX);
-            format!("{kind}{plural} {} and {more} more", names.join(", "))
-        }
+    let count = names.len();
+    let plural = if count == 1 { "" } else { "s" };
+    let shown = Sentence::join(names.into_iter().take(NAMES_MAX), ", ");
+    match count.saturating_sub(NAMES_MAX) {
+        _ if count == 0 => Sentence::default(),
+        0 => sentence!("{kind}{plural} {shown}", kind, plural, shown),
+        more => sentence!("{kind}{plural} {shown} and {more} more", kind, plural, shown, more),
     }
 }
 

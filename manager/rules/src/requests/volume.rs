@@ -12,6 +12,8 @@ use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, UpdateVolume,
 };
 use shoal_model::error::ReportedError;
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::{Layout, Step};
 use shoal_model::{Timestamp, Volume, VolumeId};
@@ -21,10 +23,12 @@ use shoal_store::State;
 pub fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
     let name = &volume.name;
     if let Some(task) = state.volume_user(volume) {
-        return Err(Failure::precondition(format!(
-            "volume `{name}` is used by task `{}` of service `{}`: scale the service down or remove it first",
-            task.name(),
-            task.service_name
+        return Err(Failure::blocked(sentence!(
+            "volume `{volume}` is used by task `{task}` of service `{service}`: scale the \
+             service down or remove it first",
+            volume,
+            task,
+            service = Sentence::owned(&task.service_name, task.stack())
         )));
     }
     if volume

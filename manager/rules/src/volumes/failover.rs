@@ -4,10 +4,12 @@
 //! can't disagree.
 
 use super::changes::{backup_as_of, operation};
-use super::placement::{UnfitNode, check_storage, check_tasks, mates, summary};
+use super::placement::{REASONS_MAX, UnfitNode, check_storage, check_tasks, mates};
 use super::{group, stamps};
 use shoal_model::cluster::Heartbeats;
 use shoal_model::error::{ReportedError, escaped};
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, fence};
@@ -36,56 +38,147 @@ pub struct Part<'a> {
 
 /// Why a volume can't fail over, or would not do so by itself.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_sentence())]
 pub enum NoFailover {
-    #[error("it does not ask for that")]
     NotAsked,
-    #[error("its node was removed, perhaps while it ran")]
     HolderRemoved,
-    #[error("no service has a task that needs it")]
     NoTask,
-    #[error("the fence alone takes {wait:?}, so raise `--failover-within`")]
-    FenceTooSlow { wait: Duration },
-    #[error(
-        "without its node `{holder}` the managers have no quorum, so have three managers or move it to a worker"
-    )]
-    NoQuorum { holder: String },
-    #[error("it has no whole copy")]
+    FenceTooSlow {
+        wait: Duration,
+    },
+    NoQuorum {
+        holder: String,
+    },
     NoWholeCopy,
-    #[error("{reasons}")]
-    NoUsableCopy { reasons: String },
+    NoUsableCopy {
+        reasons: Vec<Self>,
+    },
     #[error(transparent)]
     Node(#[from] UnfitNode),
-    #[error("volume `{name}` is on node `{node}`")]
-    MateElsewhere { name: String, node: String },
-    #[error("volume `{name}` has no whole copy on node `{node}`")]
-    NoCopyOnNode { name: String, node: String },
-    #[error(
-        "volume `{name}` has no copies (add them with `shoal volume update {name} --copies 1`, or use \
-         `--apart` there if the task can start with it empty)"
-    )]
-    NoCopies { name: String },
-    #[error("the copies of `{one}` and `{other}` on node `{node}` are not of one instant")]
-    DifferentInstants { one: String, other: String, node: String },
-    #[error("an operation on volume `{name}` is under way")]
-    Busy { name: String },
-    #[error("volume `{name}` lacks `--failover-within`")]
-    MateDoesNotAsk { name: String },
-    #[error(
-        "`{task}` mounts volume `{name}` and is not fenced, so give its service `--on-partition stop`"
-    )]
-    NotFenced { task: String, name: String },
-    #[error("node `{holder}` has not confirmed that it fences the tasks of `{name}`")]
-    NotArmed { holder: String, name: String },
-    #[error(
-        "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
-    )]
-    CopyTooOld { name: String },
-    #[error("the copy of `{name}` on node `{node}` is damaged")]
-    CopyDamaged { name: String, node: String },
-    #[error("its task binds {path}, so create that path on node `{node}`")]
-    MissingBind { path: String, node: String },
-    #[error("its node has lost the data but still answers, so use `shoal volume failover`")]
+    MateElsewhere {
+        name: String,
+        node: String,
+    },
+    NoCopyOnNode {
+        name: String,
+        node: String,
+    },
+    NoCopies {
+        name: String,
+    },
+    DifferentInstants {
+        one: String,
+        other: String,
+        node: String,
+    },
+    Busy {
+        name: String,
+    },
+    MateDoesNotAsk {
+        name: String,
+    },
+    NotFenced {
+        task: String,
+        name: String,
+    },
+    NotArmed {
+        holder: String,
+        name: String,
+    },
+    CopyTooOld {
+        name: String,
+    },
+    CopyDamaged {
+        name: String,
+        node: String,
+    },
+    MissingBind {
+        path: String,
+        node: String,
+    },
     DataMissing,
+}
+
+impl ToSentence for NoFailover {
+    #[expect(clippy::too_many_lines, reason = "one flat table with an arm per variant")]
+    fn to_sentence(&self) -> Sentence {
+        match self {
+            Self::NotAsked => Sentence::public("it does not ask for that"),
+            Self::HolderRemoved => Sentence::public("its node was removed, perhaps while it ran"),
+            Self::NoTask => Sentence::public("no service has a task that needs it"),
+            Self::FenceTooSlow { wait } => sentence!(
+                "the fence alone takes {wait}, so raise `--failover-within`",
+                wait = Sentence::public(format!("{wait:?}"))
+            ),
+            Self::NoQuorum { holder } => sentence!(
+                "without its node `{holder}` the managers have no quorum, so have three managers \
+                 or move it to a worker",
+                holder = Sentence::public(holder)
+            ),
+            Self::NoWholeCopy => Sentence::public("it has no whole copy"),
+            Self::NoUsableCopy { reasons } => {
+                Sentence::join(reasons.iter().take(REASONS_MAX).map(Self::to_sentence), "; ")
+            }
+            Self::Node(unfit) => unfit.to_sentence(),
+            Self::MateElsewhere { name, node } => sentence!(
+                "volume `{name}` is on node `{node}`",
+                name = Sentence::name(name),
+                node = Sentence::public(node)
+            ),
+            Self::NoCopyOnNode { name, node } => sentence!(
+                "volume `{name}` has no whole copy on node `{node}`",
+                name = Sentence::name(name),
+                node = Sentence::public(node)
+            ),
+            Self::NoCopies { name } => sentence!(
+                "volume `{name}` has no copies (add them with `shoal volume update {name} \
+                 --copies 1`, or use `--apart` there if the task can start with it empty)",
+                name = Sentence::name(name)
+            ),
+            Self::DifferentInstants { one, other, node } => sentence!(
+                "the copies of `{one}` and `{other}` on node `{node}` are not of one instant",
+                one = Sentence::name(one),
+                other = Sentence::name(other),
+                node = Sentence::public(node)
+            ),
+            Self::Busy { name } => sentence!(
+                "an operation on volume `{name}` is under way",
+                name = Sentence::name(name)
+            ),
+            Self::MateDoesNotAsk { name } => {
+                sentence!("volume `{name}` lacks `--failover-within`", name = Sentence::name(name))
+            }
+            Self::NotFenced { task, name } => sentence!(
+                "`{task}` mounts volume `{name}` and is not fenced, so give its service \
+                 `--on-partition stop`",
+                task = Sentence::name(task),
+                name = Sentence::name(name)
+            ),
+            Self::NotArmed { holder, name } => sentence!(
+                "node `{holder}` has not confirmed that it fences the tasks of `{name}`",
+                holder = Sentence::public(holder),
+                name = Sentence::name(name)
+            ),
+            Self::CopyTooOld { name } => sentence!(
+                "by the end of the fence, the copy of `{name}` is older than `--failover-within` \
+                 allows",
+                name = Sentence::name(name)
+            ),
+            Self::CopyDamaged { name, node } => sentence!(
+                "the copy of `{name}` on node `{node}` is damaged",
+                name = Sentence::name(name),
+                node = Sentence::public(node)
+            ),
+            Self::MissingBind { path, node } => sentence!(
+                "its task binds {path}, so create that path on node `{node}`",
+                path = Sentence::unmarked(path),
+                node = Sentence::public(node)
+            ),
+            Self::DataMissing => Sentence::public(
+                "its node has lost the data but still answers, so use `shoal volume failover`",
+            ),
+        }
+    }
 }
 
 impl Failover<'_> {
@@ -247,12 +340,10 @@ pub fn automatic<'a>(
         }
     }
     let best = usable.into_iter().max_by_key(|failover| (failover.as_of(), failover.target));
-    best.ok_or_else(|| {
-        if reasons.is_empty() {
-            NoFailover::NoWholeCopy
-        } else {
-            NoFailover::NoUsableCopy { reasons: summary(reasons.into_iter()) }
-        }
+    best.ok_or(if reasons.is_empty() {
+        NoFailover::NoWholeCopy
+    } else {
+        NoFailover::NoUsableCopy { reasons }
     })
 }
 

@@ -1,6 +1,8 @@
 //! Anonymous volumes that an image puts inside a named volume. The user believes that the data there is backed up, copied
 //! and moved, and it is not. Only the task's node knows the image, so this goes by what it reports. Pure.
 
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::task::NestedVolume;
 use shoal_model::{Service, ServiceSpec, Task, TaskState};
 use shoal_store::State;
@@ -44,11 +46,14 @@ pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String
 
 impl Nested<'_> {
     /// One line. The path is the node's word, and so follows the colon.
-    pub fn reason(&self) -> String {
-        format!(
-            "service `{}` keeps data in an anonymous volume inside volume `{}`, where no backup, copy or move \
-             reaches it, and which each new container gets empty: its image declares `{}`",
-            self.task.service_name, self.volume, self.anonymous.target
+    pub fn reason(&self) -> Sentence {
+        sentence!(
+            "service `{service}` keeps data in an anonymous volume inside volume `{volume}`, \
+             where no backup, copy or move reaches it, and which each new container gets empty: \
+             its image declares `{path}`",
+            service = Sentence::owned(&self.task.service_name, self.task.stack()),
+            volume = Sentence::name(self.volume),
+            path = Sentence::name(&self.anonymous.target)
         )
     }
 

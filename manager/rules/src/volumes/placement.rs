@@ -1,6 +1,8 @@
 //! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says what would help.
 
 use shoal_model::node::DiskShortage;
+use shoal_model::sentence;
+use shoal_model::sentence::{Sentence, ToSentence};
 use shoal_model::volume::programs::{MissingProgram, lacking_package};
 use shoal_model::volume::{BtrfsSupport, Source};
 use shoal_model::{Node, NodeId, Volume};
@@ -10,39 +12,135 @@ use std::collections::BTreeSet;
 /// The most volumes that go together.
 const COMPANIONS_MAX: usize = 64;
 
+/// The most reasons against nodes that one text gives.
+pub(super) const REASONS_MAX: usize = 3;
+
 /// Why a node can't take a volume, a copy of it, or the rehearsal of its backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_sentence())]
 pub enum UnfitNode {
-    #[error("node `{node}` {lack}")]
-    Layout { node: String, lack: &'static str },
-    #[error("the task of the global service `{service}` can't follow it to node `{node}`")]
-    GlobalTask { service: String, node: String },
-    #[error("node `{node}` has another volume `{name}`")]
-    NameTaken { node: String, name: String },
-    #[error("node `{node}` has not set its old data aside yet")]
-    OldData { node: String },
-    #[error("node `{node}` takes no tasks: see `shoal node ls`")]
-    Closed { node: String },
-    #[error("`{task}` could not run on node `{node}`: {why}")]
-    NoRoom { task: String, node: String, why: Misfit },
-    #[error("node `{node}` does not answer")]
-    Silent { node: String },
-    #[error("node `{node}` is {shortage}")]
-    ShortOfDisk { node: String, shortage: DiskShortage },
-    #[error("node `{node}` is drained")]
-    Drained { node: String },
-    #[error("node `{node}` does not satisfy the constraints of service `{service}`")]
-    Constraints { node: String, service: String },
-    #[error("the image of service `{service}` is for another platform than node `{node}`")]
-    Platform { node: String, service: String },
-    #[error("node `{node}` takes no tasks")]
-    TakesNoTasks { node: String },
-    #[error("`{task}` may not run on node `{node}`, as {why}")]
-    Forbidden { task: String, node: String, why: Misfit },
-    #[error("node `{node}` is short of memory")]
-    ShortOfMemory { node: String },
+    Layout {
+        node: String,
+        lack: &'static str,
+    },
+    GlobalTask {
+        service: String,
+        node: String,
+    },
+    NameTaken {
+        node: String,
+        name: String,
+    },
+    OldData {
+        node: String,
+    },
+    Closed {
+        node: String,
+    },
+    NoRoom {
+        task: String,
+        node: String,
+        why: Misfit,
+    },
+    Silent {
+        node: String,
+    },
+    ShortOfDisk {
+        node: String,
+        shortage: DiskShortage,
+    },
+    Drained {
+        node: String,
+    },
+    Constraints {
+        node: String,
+        service: String,
+    },
+    Platform {
+        node: String,
+        service: String,
+    },
+    TakesNoTasks {
+        node: String,
+    },
+    Forbidden {
+        task: String,
+        node: String,
+        why: Misfit,
+    },
+    ShortOfMemory {
+        node: String,
+    },
     #[error(transparent)]
     Program(#[from] MissingProgram),
+}
+
+impl ToSentence for UnfitNode {
+    fn to_sentence(&self) -> Sentence {
+        match self {
+            Self::Layout { node, lack } => {
+                sentence!("node `{node}` {lack}", node = Sentence::public(node), lack)
+            }
+            Self::GlobalTask { service, node } => sentence!(
+                "the task of the global service `{service}` can't follow it to node `{node}`",
+                service = Sentence::name(service),
+                node = Sentence::public(node)
+            ),
+            Self::NameTaken { node, name } => sentence!(
+                "node `{node}` has another volume `{name}`",
+                node = Sentence::public(node),
+                name = Sentence::name(name)
+            ),
+            Self::OldData { node } => sentence!(
+                "node `{node}` has not set its old data aside yet",
+                node = Sentence::public(node)
+            ),
+            Self::Closed { node } => sentence!(
+                "node `{node}` takes no tasks: see `shoal node ls`",
+                node = Sentence::public(node)
+            ),
+            Self::NoRoom { task, node, why } => sentence!(
+                "`{task}` could not run on node `{node}`: {why}",
+                task = Sentence::name(task),
+                node = Sentence::public(node),
+                why = Sentence::unmarked(why)
+            ),
+            Self::Silent { node } => {
+                sentence!("node `{node}` does not answer", node = Sentence::public(node))
+            }
+            Self::ShortOfDisk { node, shortage } => sentence!(
+                "node `{node}` is {shortage}",
+                node = Sentence::public(node),
+                shortage = Sentence::public(shortage)
+            ),
+            Self::Drained { node } => {
+                sentence!("node `{node}` is drained", node = Sentence::public(node))
+            }
+            Self::Constraints { node, service } => sentence!(
+                "node `{node}` does not satisfy the constraints of service `{service}`",
+                node = Sentence::public(node),
+                service = Sentence::name(service)
+            ),
+            Self::Platform { node, service } => sentence!(
+                "the image of service `{service}` is for another platform than node `{node}`",
+                service = Sentence::name(service),
+                node = Sentence::public(node)
+            ),
+            Self::TakesNoTasks { node } => {
+                sentence!("node `{node}` takes no tasks", node = Sentence::public(node))
+            }
+            Self::Forbidden { task, node, why } => sentence!(
+                "`{task}` may not run on node `{node}`, as {why}",
+                task = Sentence::name(task),
+                node = Sentence::public(node),
+                why = Sentence::unmarked(why)
+            ),
+            Self::ShortOfMemory { node } => {
+                sentence!("node `{node}` is short of memory", node = Sentence::public(node))
+            }
+            Self::Program(missing) => Sentence::unmarked(missing),
+        }
+    }
 }
 
 /// Checks that the node can store the volume in the layout that its policy needs.
@@ -196,6 +294,6 @@ pub fn rank(state: &State, companions: &[&Volume], node: &Node) -> impl Ord + us
 
 /// The first few of the reasons that speak against nodes, as one text.
 pub fn summary(reasons: impl Iterator<Item: ToString>) -> String {
-    let first: Vec<_> = reasons.take(3).map(|reason| reason.to_string()).collect();
+    let first: Vec<_> = reasons.take(REASONS_MAX).map(|reason| reason.to_string()).collect();
     if first.is_empty() { "add a node".to_owned() } else { first.join("; ") }
 }

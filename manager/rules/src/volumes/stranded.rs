@@ -1,12 +1,14 @@
 //! Says what it means for a task's data that the node with its volume is down.
 
 use super::failover::sound_copies;
-use shoal_model::{Task, Timestamp, Volume};
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
+use shoal_model::{NodeId, Task, Timestamp, Volume};
 use shoal_store::{State, slot_of};
 
 /// Names the node that is down and the volume on it, and says what would be lost with that node. Of several volumes it
 /// names the one that would lose the most. It has times and no ages, so it can be stored.
-pub fn describe(state: &State, task: &Task) -> Option<String> {
+pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
     let is_stranded = |volume: &Volume| {
         task.spec.mount_of(&volume.name).is_some()
             && volume.has_local_data()
@@ -27,11 +29,14 @@ pub fn describe(state: &State, task: &Task) -> Option<String> {
         }
         None => "you lose the data, because it has no backup and no standby copy".to_owned(),
     };
-    Some(format!(
-        "node `{}` is down, and has its volume `{}`; if that node never comes back, {loss}",
-        state.node_name(volume.node_id),
-        volume.name
-    ))
+    let words = sentence!(
+        "node `{node}` is down, and has its volume `{volume}`; if that node never comes back, \
+         {loss}",
+        node = Sentence::public(state.node_name(volume.node_id)),
+        volume,
+        loss = Sentence::public(loss)
+    );
+    Some((volume.node_id, words))
 }
 
 /// The time of the newest backup or sound standby copy, and the words that lead up to it.

@@ -112,8 +112,8 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings
 }
 
-/// A volume that the tasks of `service` write beside those of an older service, and that service's name.
-pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a str, &'a str)> {
+/// A volume that the tasks of `service` write beside those of an older service, and that service.
+pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volume, &'a Service)> {
     service.spec.task.written_volumes().next()?;
     let tasks = state.tasks_by_service(service.id).filter(|task| holds_node(task));
     let written =
@@ -127,7 +127,7 @@ pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a str,
         let mut others = writing.filter_map(|task| state.service(task.service_id));
         let age = |service: &Service| (service.meta.created_at, service.id);
         let older = others.find(|other| !other.pending_delete && age(other) < age(service))?;
-        Some((volume.name.as_str(), older.spec.name.as_str()))
+        Some((&**volume, &**older))
     })
 }
 

@@ -6,13 +6,17 @@ use crate::conditions::{Memory, ended, replicas};
 use crate::loops::conditions::ConditionLoop;
 use crate::runner::Reconciler as _;
 use parking_lot::Mutex;
+use shoal_model::access::{Access, Grant, Role};
 use shoal_model::certificate::{Certificate, Source, Trouble};
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::condition::{Condition, ConditionKind};
+use shoal_model::condition::{Cause, Condition, ConditionKind, Severity, Subject};
 use shoal_model::ingress::Outage;
 use shoal_model::route::RouteSpec;
+use shoal_model::sentence;
+use shoal_model::sentence::Sentence;
 use shoal_model::task::{ExitCause, ExitRecord};
-use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
+use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus, Timestamp, level};
+use shoal_rules::access::worded_for;
 use shoal_rules::ingress_ports::Barrier;
 use shoal_store::consensus::Member;
 use std::collections::BTreeMap;
@@ -212,6 +216,11 @@ fn a_new_leader_suspects_only_the_ports_of_the_nodes_that_were_reported() {
         )
     };
     assert_eq!(["a", "b"].map(is_reported), [true, false]);
+    // During an upgrade only the reason is stored, so it has to keep the form of that level.
+    let stored = world.state.condition(ConditionKind::RoutePortsClosed, Subject::Cluster).unwrap();
+    let old = Condition::clone(stored).for_level(level::V0_2);
+    let is_named = |name| old.involves_node(world.state.node(world.node(name)).unwrap());
+    assert_eq!(["a", "b"].map(is_named), [true, false]);
 }
 
 #[test]
@@ -370,6 +379,11 @@ fn a_crash_beside_a_dead_database_leads_to_that_database() {
     assert!(crash_of("web").reason().starts_with("while service `db` of its stack is down"));
     assert_eq!(crash_of("web").command, "shoal svc explain db");
     assert_eq!(crash_of("other").command, "shoal svc logs --since 1h --tail 20 other");
+    // The node, the database and the application are one problem, and the other stack's is not.
+    for condition in conditions(&world) {
+        let is_of_node = condition.cause == Some(Cause::NodeDown(world.node("a")));
+        assert_eq!(is_of_node, condition.name != "other", "{condition:?}");
+    }
 }
 
 #[test]
@@ -539,4 +553,52 @@ fn a_drain_that_stops_a_task_with_data_is_named_as_the_cause() {
 #[test]
 fn a_dead_node_without_tasks_does_not_lead_to_an_empty_list() {
     check("kill b\nwait 20\n! node_down:b:warning\nsays shoal machine replace");
+}
+
+#[test]
+fn a_name_of_another_stack_is_hidden_in_any_wording() {
+    let world = check("service web 0 stack=shop\nservice vault 0 stack=bank");
+    let (own, other) = (world.service("web"), world.service("vault"));
+    for (text, shown) in [
+        (sentence!("`{own}` awaits `{other}`", own, other), "`web` awaits `<hidden>`"),
+        (sentence!("{own} awaits {other}", own, other), "web awaits <hidden>"),
+        (sentence!("`shoal logs {other}-1`", other), "`shoal logs <hidden>-1`"),
+        (sentence!("ask {name}", name = Sentence::name("vault")), "ask <hidden>"),
+        (Sentence::owned("removed", Some("bank")), "<hidden>"),
+        // Hiding one of Shoal's own words would tell that an object has that name.
+        (Sentence::public("a `vault`"), "a `vault`"),
+    ] {
+        let read = read_in(&world, "shop", &saying(&text));
+        assert_eq!([read.reason(), read.command.as_str()], [shown; 2]);
+        assert_eq!(read_in(&world, "*", &saying(&text)).reason(), text.to_string());
+    }
+}
+
+#[test]
+fn a_text_whose_objects_are_unknown_is_searched_for_names() {
+    let world = check("service vault 0 stack=bank");
+    let made = saying(&Sentence::unmarked("see `vault`")).quoting("`vault.1` has it");
+    for feature_level in [level::BASELINE, level::V0_2, level::V0_3] {
+        let read = read_in(&world, "shop", &made.clone().for_level(feature_level));
+        assert_eq!(read.line(), "see `<hidden>`: `<hidden>` has it");
+        assert_eq!(read.command, "see `<hidden>`");
+    }
+}
+
+fn saying(text: &Sentence) -> Condition {
+    let subject = (Subject::Cluster, "cluster");
+    Condition::worded(
+        ConditionKind::CrashLoop,
+        subject,
+        Severity::Warning,
+        Timestamp(0),
+        text,
+        text,
+    )
+}
+
+/// The condition as a deployer of `stacks` reads it.
+fn read_in(world: &World, stacks: &str, condition: &Condition) -> Condition {
+    let grant = Grant::new(Role::Deployer, vec![stacks.parse().unwrap()]);
+    worded_for(&world.state, &Access::new("dan", [grant]), condition)
 }

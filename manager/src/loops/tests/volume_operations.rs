@@ -261,8 +261,9 @@ fn the_replacement_of_a_machine_takes_a_damaged_copy_only_by_force() {
     assert!(refusal.contains("is damaged; node `c` has a sound copy"), "{refusal}");
     let refusal = plan_after("heal c\ndamaged c\nwait 5").1.unwrap();
     assert!(refusal.contains("is damaged; only node `a` has sound data"), "{refusal}");
-    let loss = world.state.tasks().find_map(|task| stranded::describe(&world.state, task)).unwrap();
-    assert!(loss.ends_with("a damaged standby copy"), "{loss}");
+    let (_, loss) =
+        world.state.tasks().find_map(|task| stranded::describe(&world.state, task)).unwrap();
+    assert!(loss.to_string().ends_with("a damaged standby copy"), "{loss}");
 }
 
 #[test]

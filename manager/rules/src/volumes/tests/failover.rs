@@ -35,7 +35,7 @@ fn a_copy_may_be_as_old_as_its_limit_when_the_fence_ends() {
         automatic(&in_use(&data), &data, NOW).map(drop)
     };
     // The fence takes 16 s. Two copies with the same fault give one reason.
-    let reasons = NoFailover::CopyTooOld { name: "data".to_owned() }.to_string();
+    let reasons = vec![NoFailover::CopyTooOld { name: "data".to_owned() }];
     assert_eq!([44, 45].map(verdict), [Ok(()), Err(NoFailover::NoUsableCopy { reasons })]);
 }
 
