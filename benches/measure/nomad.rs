@@ -9,7 +9,7 @@ use crate::figures::{record, record_time};
 use crate::hosts::Hosts;
 use crate::idle;
 use crate::memory::{Memory, in_namespace_of};
-use crate::overlay::place::Place;
+use crate::overlay::place::Netns;
 use crate::series::Series;
 use anyhow::{Context as _, Result, anyhow};
 use hyper::Method;
@@ -44,7 +44,7 @@ async fn compare(hosts: &mut Hosts, program: &str, times: usize) -> Result<()> {
     let ours = starts(times, async |name, tasks| Ok(shoal.once(name, tasks).await?[0])).await?;
 
     let docker = become_nomad(hosts, program).await?;
-    let place = Place::of_engine(&docker)?;
+    let place = Netns::of_engine(&docker)?;
     inside(&place, async || until("Nomad's node can run containers", is_ready).await).await?;
     at_rest(hosts, "nomad").await?;
     let theirs = starts(times, async |name, tasks| {
@@ -135,7 +135,7 @@ fn settings(dir: &Path, docker: &Api) -> Value {
 
 /// Runs `work` in the host's network, which is the only one that reaches Nomad's API.
 async fn inside<T: Send + 'static>(
-    place: &Place,
+    place: &Netns,
     work: impl AsyncFnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let thread = place.thread(work);

@@ -6,7 +6,7 @@ use crate::world::World;
 use rand::RngExt as _;
 use shoal_model::NodeId;
 use shoal_model::control::request::{ChangeEntrance, LeaveEntrance};
-use shoal_model::entrance::{EntranceChange, Standing};
+use shoal_model::entrance::{EntranceChange, NodeStanding};
 use shoal_model::netstate::NetState;
 use shoal_store::State;
 use std::time::Duration;
@@ -43,9 +43,10 @@ async fn leave_and_return(api: &mut Api, node_id: NodeId, number: u64) {
 pub(crate) fn check_applied(world: &World, number: u64, applied: &NetState, state: &State) {
     let (Some(own), Some(entrance)) = (&applied.proxy.own, state.entrance()) else { return };
     let Some(member) = entrance.members.get(&own.id) else { return };
-    let has_successor = entrance.members.values().any(|other| other.standing == Standing::Serving);
+    let has_successor =
+        entrance.members.values().any(|other| other.standing == NodeStanding::Serving);
     let expected = match member.standing {
-        Standing::Serving => state.node(own.id).is_some_and(|node| node.is_shutting_down()),
+        NodeStanding::Serving => state.node(own.id).is_some_and(|node| node.is_shutting_down()),
         _ if has_successor => true,
         _ => return,
     };
@@ -64,7 +65,7 @@ pub(crate) fn check_applied(world: &World, number: u64, applied: &NetState, stat
 pub(crate) fn unwell(state: &State) -> Vec<String> {
     let members = state.entrance().into_iter().flat_map(|entrance| &entrance.members);
     members
-        .filter(|(_, member)| member.standing > Standing::Recovering)
+        .filter(|(_, member)| member.standing > NodeStanding::Recovering)
         .map(|(node_id, member)| format!("ingress node {node_id} is not back: {member:?}"))
         .collect()
 }

@@ -3,7 +3,7 @@
 use crate::milestone::Milestone;
 use crate::volume_disk::{Content, LocalVolume};
 use shoal_model::Volume;
-use shoal_model::volume::{Source, Step};
+use shoal_model::volume::{DataSource, Step};
 use std::collections::BTreeMap;
 
 /// The writes of all databases, and the repository with their backups.
@@ -58,15 +58,15 @@ impl Ledger {
         let operation = volume.status.operation.as_ref();
         let Some(operation) = operation.filter(|one| one.step == Step::Activating) else { return };
         let switch = match &operation.source {
-            Source::Holder | Source::Local(_) => Switch::Move,
-            Source::Copy if volume.failover_within().is_some() => {
+            DataSource::Holder | DataSource::Local(_) => Switch::Move,
+            DataSource::Copy if volume.failover_within().is_some() => {
                 Switch::Failover(Milestone::VolumeFailedOverByItself)
             }
-            Source::Copy => Switch::Failover(Milestone::VolumeFailedOverByHand),
-            Source::Backup { choice, .. } => Switch::Restore(
+            DataSource::Copy => Switch::Failover(Milestone::VolumeFailedOverByHand),
+            DataSource::Backup { choice, .. } => Switch::Restore(
                 choice.snapshot.as_ref().and_then(|id| self.backups.get(id)).copied(),
             ),
-            Source::Empty => Switch::Reset,
+            DataSource::Empty => Switch::Reset,
         };
         if let Some(history) = self.databases.get_mut(&volume.name) {
             history.switches.insert(volume.epoch, switch);

@@ -37,7 +37,7 @@ pub struct Certificate {
     /// The host as routes name it: `shop.example.com` or `*.example.com`.
     pub name: String,
     /// Where the next certificate comes from.
-    pub source: Source,
+    pub source: CertificateSource,
     /// What is served. It stays until there is a successor, whatever else goes wrong.
     pub issued: Option<Issued>,
     /// The order that is under way. A new leader continues it.
@@ -111,7 +111,7 @@ pub enum CertificateState {
 
 /// Where a certificate comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Source {
+pub enum CertificateSource {
     /// The authority with this directory.
     Acme(String),
     Local,
@@ -128,7 +128,7 @@ pub struct Issued {
     pub chain_der: Vec<Vec<u8>>,
     /// DER of the key. A secret's may be PKCS#1 or SEC1; all others are PKCS#8.
     pub key_der: Redacted<Vec<u8>>,
-    pub source: Source,
+    pub source: CertificateSource,
     /// The common name of the issuer.
     pub issuer: String,
     /// The serial number, in hexadecimal.
@@ -303,7 +303,7 @@ impl Certificate {
 
     /// Serves `next` from now on, and remembers an ordered certificate that it replaces.
     pub fn supersede(&mut self, next: Issued, now: Timestamp) {
-        let old = self.issued.take().filter(|old| matches!(old.source, Source::Acme(_)));
+        let old = self.issued.take().filter(|old| matches!(old.source, CertificateSource::Acme(_)));
         if let Some(Issued { chain_der, not_after, .. }) = old {
             let leaf = chain_der.into_iter().next().filter(|leaf| !self.exposed.contains(leaf));
             self.superseded.extend(leaf.map(|der| Superseded { der, not_after }));
@@ -335,7 +335,7 @@ impl Certificate {
             Some(_) if self.trouble.is_some() => {
                 format!("the certificate of `{name}` is not renewed")
             }
-            Some(it) if matches!(it.source, Source::Secret(_)) && it.renew_at < now => {
+            Some(it) if matches!(it.source, CertificateSource::Secret(_)) && it.renew_at < now => {
                 format!("the certificate of `{name}` expires on {}", it.not_after.format("%F"))
             }
             Some(_) => return None,
@@ -346,10 +346,10 @@ impl Certificate {
                 (state, Quote::new(format!("{message}; the next attempt is at {at}")))
             }
             (Some(trouble), _) => (state, Quote::new(&trouble.message)),
-            (None, Source::Secret(secret)) => {
+            (None, CertificateSource::Secret(secret)) => {
                 (format!("{state}: update the secret `{secret}`"), Quote::default())
             }
-            (None, Source::Wildcard(wildcard)) => {
+            (None, CertificateSource::Wildcard(wildcard)) => {
                 (format!("{state}: it waits for that of `{wildcard}`"), Quote::default())
             }
             (None, _) => (format!("{state}: it is being ordered"), Quote::default()),
@@ -401,7 +401,7 @@ impl DnsProvider {
     }
 }
 
-impl Source {
+impl CertificateSource {
     /// Whether its certificates come from an ACME authority, directly or as copies.
     pub fn is_ordered(&self) -> bool {
         matches!(self, Self::Acme(_) | Self::Wildcard(_))
@@ -435,7 +435,7 @@ impl fmt::Display for CertificateState {
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for CertificateSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Acme(_) => f.write_str("acme"),

@@ -19,8 +19,8 @@ pub use builds::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
     CanaryHealth, CanaryView, Deployed, LockedStack, MemberView, NeededBind, Phase, PreviewView,
-    Running, ServiceProgress, StackChange, StackSummary, StackView, Standing, TaskFailure,
-    VersionProgress,
+    Running, ServiceProgress, StackChange, StackSummary, StackView, TaskFailure, VersionProgress,
+    VersionStanding,
 };
 pub use replacement::{HeldVolume, Pin, Replacement, Rescue};
 pub use request::{ControlRequest, Request, Steering};

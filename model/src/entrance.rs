@@ -1,6 +1,6 @@
 //! The entrance of a cluster: the ingress nodes that visitors should go to. See `docs/reference/ingress.md`.
 //!
-//! The leader checks the proxies and stores a [`Standing`] for each ingress node. DNS records, floating addresses and the
+//! The leader checks the proxies and stores a [`NodeStanding`] for each ingress node. DNS records, floating addresses and the
 //! path for load balancers all follow [`Entrance::in_service_among`].
 
 use crate::dns_name::{RecordChange, RecordSettings};
@@ -63,12 +63,12 @@ impl Default for EntranceSettings {
 /// What the leader has found out about a node that runs a proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    pub standing: Standing,
+    pub standing: NodeStanding,
     /// When the standing last changed, or the node last entered or left [`Entrance::in_service`].
     pub since: Timestamp,
-    /// Why it has [`Standing::Failed`].
+    /// Why it has [`NodeStanding::Failed`].
     pub fault: Option<Fault>,
-    /// When [`Standing::Recovering`] ends.
+    /// When [`NodeStanding::Recovering`] ends.
     pub steady_at: Timestamp,
     /// How often it has failed in short succession. Each failure doubles the time of its recovery.
     pub failures: u32,
@@ -81,7 +81,7 @@ pub struct Member {
 /// How fit a node is for visitors, the fittest first. Only the nodes with the best standing are in service, so a node
 /// that should be spared still serves while there is no better one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Standing {
+pub enum NodeStanding {
     Serving,
     /// Its proxy serves, and its availability is `drain`.
     Drained,
@@ -126,11 +126,11 @@ impl Entrance {
     pub fn in_service_among(&self, eligible: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let usable = || {
             let members = self.members.iter();
-            members.filter(|(id, member)| member.standing != Standing::Failed && eligible(**id))
+            members.filter(|(id, member)| member.standing != NodeStanding::Failed && eligible(**id))
         };
         // Of the nodes that leave, the last one stays. The others may have been switched off already.
         let rank = |member: &Member| {
-            let began_to_leave = (member.standing == Standing::Leaving).then_some(member.since);
+            let began_to_leave = (member.standing == NodeStanding::Leaving).then_some(member.since);
             (member.standing, Reverse(began_to_leave))
         };
         let best = usable().map(|(_, member)| rank(member)).min();

@@ -73,10 +73,10 @@ pub enum Mover {
 
 impl Mover {
     /// Where a node puts the address.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> AddressBinding {
         match self {
-            Self::Link { interface } => Place::Link { interface: interface.clone() },
-            Self::Hetzner(_) | Self::Hook { .. } => Place::Loopback,
+            Self::Link { interface } => AddressBinding::Link { interface: interface.clone() },
+            Self::Hetzner(_) | Self::Hook { .. } => AddressBinding::Loopback,
         }
     }
 
@@ -149,13 +149,13 @@ pub struct FloatingOrders {
 /// What a node is to do about one address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressOrder {
-    pub place: Place,
+    pub place: AddressBinding,
     pub role: Role,
 }
 
 /// Where a node puts an address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Place {
+pub enum AddressBinding {
     /// On a link that it shares with the other ingress nodes, where it announces the address.
     Link { interface: Option<String> },
     /// On `lo`, for packets that a provider routes to the machine.

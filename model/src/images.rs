@@ -65,7 +65,7 @@ pub enum ImageRequest {
     },
     /// A manager lets every node have this image for a minute. The answer is `()`.
     Release(Digest),
-    /// The other nodes that this one shares build steps with. The answer is a `Vec<Source>`.
+    /// The other nodes that this one shares build steps with. The answer is a `Vec<ImagePeer>`.
     Builders,
     /// What the services need of these images of the node, and of its volumes. The answer is [`Needs`].
     Needs(Vec<HeldImage>),
@@ -203,7 +203,7 @@ pub enum RegistryUse {
 /// Where a node gets an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadPlan {
-    pub sources: Vec<Source>,
+    pub sources: Vec<ImagePeer>,
     /// Whether this node is the one that is to fetch the image from the registry.
     pub fetch: bool,
     /// The leader has had time to hear from every node.
@@ -214,7 +214,7 @@ pub struct DownloadPlan {
 
 /// A node that has an image, or parts of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
+pub struct ImagePeer {
     pub node_id: NodeId,
     /// The address of the node's bulk port.
     pub addr: SocketAddr,

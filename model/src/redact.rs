@@ -9,7 +9,7 @@ use crate::certificate::{AcmeSettings, Certificate, Issuers};
 use crate::cluster::{JoinSecret, Redacted, RootCa};
 use crate::control::{
     Explanation, MemberView, NodeRefusal, Phase, RouteView, ServiceProgress, ServiceView,
-    StackView, Standing, TaskExplanation, TaskFailure, WatchEvent,
+    StackView, TaskExplanation, TaskFailure, VersionStanding, WatchEvent,
 };
 use crate::dns_name::{NameView, RecordsView};
 use crate::placement::{FailedMove, Rebalance};
@@ -579,7 +579,10 @@ impl Redact for MemberView {
             }
             fate @ (Some(_) | None) => fate,
         };
-        let standing = |standing: Standing| Standing { runs: standing.runs, note: String::new() };
+        let standing = |standing: VersionStanding| VersionStanding {
+            runs: standing.runs,
+            note: String::new(),
+        };
         Self {
             member: Member { stage, fate, ..self.member },
             status: status.to_owned(),

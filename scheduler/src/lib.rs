@@ -44,6 +44,6 @@ pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
 pub use filter::way_out;
 pub use level::{Gain, Levelling, Relief, best_move, unmet};
 pub use platform::platform_matches;
-pub use relation::{Place, Relation};
+pub use relation::{AffinityDomain, Relation};
 pub use request::{Plan, TaskRequest};
 pub use schedule::{eligible, explain, fits, schedule};

@@ -15,7 +15,7 @@ pub struct Relation {
 
 /// The nodes that count as one for an affinity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum AffinityDomain {
     Node(NodeId),
     /// All nodes with this value of the label.
     Label(String),
@@ -39,11 +39,11 @@ impl Relation {
 
     /// The place that the node belongs to. The location of nodes without the label is unknown, so they count neither as
     /// near each other nor as apart.
-    pub fn place_of(&self, node: &Node) -> Place {
-        let Some(label) = &self.affinity.label else { return Place::Node(node.id) };
+    pub fn place_of(&self, node: &Node) -> AffinityDomain {
+        let Some(label) = &self.affinity.label else { return AffinityDomain::Node(node.id) };
         match node.spec.labels.get(label) {
-            None if self.is_near() => Place::Node(node.id),
-            value => Place::Label(value.cloned().unwrap_or_default()),
+            None if self.is_near() => AffinityDomain::Node(node.id),
+            value => AffinityDomain::Label(value.cloned().unwrap_or_default()),
         }
     }
 

@@ -7,6 +7,7 @@ mod errors;
 mod imports;
 mod lanes;
 mod layers;
+mod names;
 mod promises;
 mod scripts;
 mod traits;

@@ -26,7 +26,7 @@ fn traits(source: &str) -> Vec<(String, usize)> {
 }
 
 /// The word after `keyword`, if the line declares such an item.
-fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
+pub(crate) fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
     let is_qualifier = |word: &&str| word.starts_with("pub") || ["async", "unsafe"].contains(word);
     let mut words = line.split_whitespace().skip_while(is_qualifier);
     words.next().filter(|word| *word == keyword).and(words.next())

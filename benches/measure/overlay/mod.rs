@@ -18,7 +18,7 @@ pub(crate) use polite::{check_health, serve};
 use crate::api::{Api, list, until};
 use crate::hosts::{Hosts, IMAGE};
 use anyhow::{Context as _, Result, bail};
-use place::Place;
+use place::Netns;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -119,12 +119,12 @@ fn rival() -> Result<Option<(Vec<Api>, String)>> {
 }
 
 /// A host outside of the cluster.
-async fn client_place(hosts: &mut Hosts) -> Result<Place> {
+async fn client_place(hosts: &mut Hosts) -> Result<Netns> {
     if hosts.host("client").is_err() {
         hosts.cluster.add_host("client", CLIENT_NUMBER).await?;
     }
     let pid = hosts.host("client")?.init_pid.context("a host without init")?;
-    Ok(Place::of_process(pid))
+    Ok(Netns::of_process(pid))
 }
 
 /// The virtual address of a service in its own network, which comes after that of the published ports.

@@ -13,18 +13,18 @@ use tokio::process::{Child, Command};
 
 /// A network namespace.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct Netns {
     netns: PathBuf,
 }
 
 /// A container of a service, and its address in the network that is asked for.
 #[derive(Debug, Clone)]
 pub(crate) struct Spot {
-    pub(crate) place: Place,
+    pub(crate) place: Netns,
     pub(crate) address: Ipv4Addr,
 }
 
-impl Place {
+impl Netns {
     /// The network of a process.
     pub(crate) fn of_process(pid: i32) -> Self {
         Self { netns: format!("/proc/{pid}/ns/net").into() }

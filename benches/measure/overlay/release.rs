@@ -3,7 +3,7 @@
 //! Neither side gets a setting beyond the way in for visitors, which is a route or a published port. One visitor asks all
 //! the time, over plain HTTP, because Swarm has no proxy.
 
-use super::place::Place;
+use super::place::Netns;
 use crate::api::until;
 use crate::busybox::busybox_root;
 use crate::figures::record_time;
@@ -101,7 +101,7 @@ async fn repeat(
     times: usize,
     release: impl AsyncFn(usize) -> Result<()>,
 ) -> Result<()> {
-    let place = Place::of_process(host.init_pid.context("the host is off")?);
+    let place = Netns::of_process(host.init_pid.context("the host is off")?);
     let address = host.address;
     let mut answered = Series::new();
     let mut ended = Series::new();

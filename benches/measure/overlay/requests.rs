@@ -1,6 +1,6 @@
 //! Requests per second of a web server in a container, by every way to it.
 
-use super::place::{Place, Spot};
+use super::place::{Netns, Spot};
 use super::{IDLE, NETWORK, client_place, rival, virtual_address};
 use crate::api::{Api, until};
 use crate::hosts::{Hosts, IMAGE};
@@ -31,11 +31,11 @@ pub(super) struct Server {
 }
 
 impl Server {
-    async fn start(place: &Place) -> Result<Self> {
+    async fn start(place: &Netns) -> Result<Self> {
         Self::answering(place, 200).await
     }
 
-    pub(super) async fn answering(place: &Place, status: u16) -> Result<Self> {
+    pub(super) async fn answering(place: &Netns, status: u16) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let path = dir.path().display();
         let text = format!(
@@ -64,11 +64,11 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
         { "Protocol": "tcp", "TargetPort": PORT, "PublishedPort": HOST_PORT, "PublishMode": "host" },
     ]);
     let site = declare(&api, &worker, IMAGE, NETWORK, "worker2", &ports, "vip").await?;
-    let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?;
+    let inside = Netns::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?;
     let near = hosts.host("worker2")?;
     let far = hosts.host("worker1")?;
-    let host = Place::of_process(near.init_pid.context("a host without init")?);
-    let other = Place::of_process(far.init_pid.context("a host without init")?);
+    let host = Netns::of_process(near.init_pid.context("a host without init")?);
+    let other = Netns::of_process(far.init_pid.context("a host without init")?);
     let trackers = Trackers(vec![host.clone(), other]);
     let shown = api.get(&format!("/services/{SERVICE}"), &json!({})).await?;
     for _ in 0..times.unwrap_or(1) {
@@ -100,7 +100,7 @@ pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
         let ports = json!([{ "Protocol": "tcp", "TargetPort": PORT, "PublishedPort": MESH_PORT }]);
         let site = declare(&api, &worker, IMAGE, NETWORK, "worker2", &ports, "vip").await?;
         let server = Server::start(&site.place).await?;
-        let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?.place;
+        let inside = Netns::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?.place;
         let vip = virtual_address(&api.get(&format!("/services/{SERVICE}"), &json!({})).await?)?;
         let near = hosts.host("worker2")?;
         let far = hosts.host("worker1")?;
@@ -109,7 +109,7 @@ pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
             (outside, format!("http://{}:{MESH_PORT}/", far.address)),
         ];
         let trackers = [near, far].into_iter().filter_map(|host| host.init_pid);
-        sides.push((ways, Trackers(trackers.map(Place::of_process).collect()), api, server));
+        sides.push((ways, Trackers(trackers.map(Netns::of_process).collect()), api, server));
     }
     for (way, name) in ["virtual address", "published port"].into_iter().enumerate() {
         for (kind, options) in HABITS {
@@ -155,7 +155,7 @@ async fn declare(
     api.declare(&spec).await?;
     until("the site runs", async || Ok((api.running(SERVICE).await?.len() == 1).then_some(())))
         .await?;
-    Place::of_service(worker, SERVICE, network).await
+    Netns::of_service(worker, SERVICE, network).await
 }
 
 /// The rival: a port of the host, and from container to container. Its mesh needs IPVS in the kernel.
@@ -174,10 +174,10 @@ async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
         info["Swarm"]["NodeAddr"].as_str().context("a node without address")?.parse()?;
     let site = declare(first, server, image, NETWORK, on, &ports, "dnsrr").await?;
     super::idle_everywhere(nodes, "bench-idle", image, NETWORK, "dnsrr").await?;
-    let inside = Place::of_service(client, "bench-idle", NETWORK).await?;
+    let inside = Netns::of_service(client, "bench-idle", NETWORK).await?;
     let _server = Server::start(&site.place).await?;
-    let outside = Place::of_engine(client)?;
-    let trackers = Trackers(vec![outside.clone(), Place::of_engine(server)?]);
+    let outside = Netns::of_engine(client)?;
+    let trackers = Trackers(vec![outside.clone(), Netns::of_engine(server)?]);
     trackers.wrk("swarm, host-mode port", &outside, address, HOST_PORT).await?;
     trackers.wrk("swarm, container to container", &inside.place, site.address, PORT).await?;
     first.remove_service(SERVICE).await?;
@@ -186,7 +186,7 @@ async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
 }
 
 /// Where connections are tracked that lead to the server.
-struct Trackers(Vec<Place>);
+struct Trackers(Vec<Netns>);
 
 impl Trackers {
     /// The server is reached at one address by several ways. Tracked connections that ended a moment ago by one way are
@@ -199,7 +199,7 @@ impl Trackers {
     }
 
     /// Connections that stay open, and a connection per request.
-    async fn wrk(&self, name: &str, from: &Place, to: Ipv4Addr, port: u16) -> Result<()> {
+    async fn wrk(&self, name: &str, from: &Netns, to: Ipv4Addr, port: u16) -> Result<()> {
         let url = format!("http://{to}:{port}/");
         wait_for_answer(from, &url).await?;
         for (kind, options) in HABITS {
@@ -218,12 +218,12 @@ impl Trackers {
     }
 }
 
-async fn wait_for_answer(from: &Place, url: &str) -> Result<()> {
+async fn wait_for_answer(from: &Netns, url: &str) -> Result<()> {
     let words = ["curl", "-sf", "-m", "2", "-o", "/dev/null", url];
     until(&format!("{url} answers"), async || Ok(from.run(&words).await.ok().map(drop))).await
 }
 
-pub(super) async fn wrk(from: &Place, url: &str, options: &[&str], time: &str) -> Result<String> {
+pub(super) async fn wrk(from: &Netns, url: &str, options: &[&str], time: &str) -> Result<String> {
     let argv = ["wrk", "-t", "1", "-c", CONNECTIONS, "-d", time, "--latency"];
     from.run(&[&argv[..], options, &[url]].concat()).await
 }

@@ -1,6 +1,6 @@
 //! A rolling update of ten tasks under load, through the published port of every node and through the virtual address.
 
-use super::place::Place;
+use super::place::Netns;
 use super::polite;
 use super::visitors::{EntryPoint, Habit, SLOW, Tally, Visitors};
 use super::{IDLE, NETWORK, client_place, virtual_address};
@@ -29,7 +29,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// The clients, with their origins and destinations.
 struct Crowd {
     name: &'static str,
-    place: Place,
+    place: Netns,
     servers: Vec<EntryPoint>,
     habit: Habit,
     sum: Tally,
@@ -109,7 +109,7 @@ fn spec(order: &str) -> Value {
 
 async fn series(
     hosts: &Hosts,
-    outside: &Place,
+    outside: &Netns,
     api: &Api,
     order: &str,
     times: usize,
@@ -158,7 +158,7 @@ async fn update(api: &Api, crowds: &mut [Crowd], round: usize) -> Result<Duratio
     Ok(took)
 }
 
-async fn served_crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>> {
+async fn served_crowds(hosts: &Hosts, outside: &Netns, api: &Api) -> Result<Vec<Crowd>> {
     wait_for_round(api, 0).await?;
     let crowds = crowds(hosts, outside, api).await?;
     for crowd in &crowds {
@@ -167,7 +167,7 @@ async fn served_crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<
     Ok(crowds)
 }
 
-async fn crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>> {
+async fn crowds(hosts: &Hosts, outside: &Netns, api: &Api) -> Result<Vec<Crowd>> {
     let state = &hosts.cluster.state;
     let nodes = state.hosts.iter().filter(|host| host.name != "client");
     // Every entry point is used by a client with an address of its own, as different clients are.
@@ -181,7 +181,7 @@ async fn crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>>
         outside.run(&words).await?;
         entry_points.push((SocketAddr::from((host.address, polite::PORT)), Some(source)));
     }
-    let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?;
+    let inside = Netns::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?;
     let service = api.get(&format!("/services/{SERVICE}"), &json!({})).await?;
     let mut crowds = Vec::new();
     for habit in [Habit::PerRequest, Habit::KeepAlive] {

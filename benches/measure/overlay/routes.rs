@@ -1,6 +1,6 @@
 //! Requests per second through the proxy of one node, by where the route's tasks run.
 
-use super::place::Place;
+use super::place::Netns;
 use super::requests::{PORT, Server, after, wrk};
 use super::{NETWORK, client_place};
 use crate::api::until;
@@ -66,7 +66,7 @@ async fn deploy(hosts: &Hosts, name: &str, nodes: &[&str]) -> Result<Vec<Server>
     for node in nodes {
         let engine = hosts.api(node)?;
         let spot = until("the task has its container", async || {
-            Ok(Place::of_service(&engine, name, NETWORK).await.ok())
+            Ok(Netns::of_service(&engine, name, NETWORK).await.ok())
         })
         .await?;
         let status = if *node == ENTRANCE { 200 } else { REMOTE_STATUS };

@@ -1,6 +1,6 @@
 //! TCP and UDP streams, and round trips, between two places.
 
-use super::place::Place;
+use super::place::Netns;
 use crate::pairs::compare;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::Value;
@@ -22,8 +22,8 @@ const RESTING: [usize; 2] = [3, 4];
 /// A way between two places.
 pub(super) struct Way {
     pub(super) name: String,
-    pub(super) client: Place,
-    pub(super) server: Place,
+    pub(super) client: Netns,
+    pub(super) server: Netns,
     pub(super) address: Ipv4Addr,
 }
 

@@ -1,6 +1,6 @@
 //! How soon every node knows a new task, and what a network across hosts adds to the start of a container.
 
-use super::place::Place;
+use super::place::Netns;
 use super::{IDLE, NETWORK};
 use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
@@ -46,7 +46,7 @@ pub(super) async fn in_turn([one, other]: [&Hosts; 2], pairs: usize) -> Result<(
 /// A service, and a container on every node that asks for its tasks.
 struct Growing {
     api: Api,
-    places: Vec<Place>,
+    places: Vec<Netns>,
 }
 
 impl Growing {
@@ -57,7 +57,7 @@ impl Growing {
         api.run_service(&service).await?;
         let mut places = Vec::new();
         for host in hosts.cluster.state.hosts.iter().filter(|host| host.name != "client") {
-            places.push(Place::of_service(&hosts.api(&host.name)?, IDLE, NETWORK).await?.place);
+            places.push(Netns::of_service(&hosts.api(&host.name)?, IDLE, NETWORK).await?.place);
         }
         Ok(Self { api, places })
     }

@@ -1,6 +1,6 @@
 //! How fast containers on two hosts talk to each other, beside other ways.
 
-use super::place::Place;
+use super::place::Netns;
 use super::streams::Way;
 use super::wireguard_go::WireguardGo;
 use super::{IDLE, NETWORK, idle_everywhere, rival};
@@ -67,9 +67,9 @@ fn cipher(bytes: usize) -> Result<()> {
 
 /// From host to host.
 fn raw(hosts: &Hosts) -> Result<Way> {
-    let place = |name| -> Result<Place> {
+    let place = |name| -> Result<Netns> {
         let pid = hosts.host(name)?.init_pid.context("a host without init")?;
-        Ok(Place::of_process(pid))
+        Ok(Netns::of_process(pid))
     };
     Ok(Way {
         name: "host to host, raw veth".to_owned(),
@@ -85,8 +85,8 @@ async fn ours(hosts: &Hosts, name: &str) -> Result<Way> {
 }
 
 async fn between(nodes: &[Api; 2], name: &str, service: &str, network: &str) -> Result<Way> {
-    let client = Place::of_service(&nodes[0], service, network).await?;
-    let server = Place::of_service(&nodes[1], service, network).await?;
+    let client = Netns::of_service(&nodes[0], service, network).await?;
+    let server = Netns::of_service(&nodes[1], service, network).await?;
     Ok(Way {
         name: name.to_owned(),
         client: client.place,
@@ -100,7 +100,7 @@ async fn between(nodes: &[Api; 2], name: &str, service: &str, network: &str) -> 
 async fn set_offloads(hosts: &Hosts, to: &str) -> Result<()> {
     for name in ["worker1", "worker2"] {
         let pid = hosts.host(name)?.init_pid.context("a host without init")?;
-        let host = Place::of_process(pid);
+        let host = Netns::of_process(pid);
         let links = host.run(&["ip", "-j", "link", "show"]).await?;
         let links: Value = serde_json::from_str(&links)?;
         let names = links.as_array().into_iter().flatten();

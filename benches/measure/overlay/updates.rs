@@ -3,7 +3,7 @@
 //! Clients look the service up for every request. Swarm has virtual addresses only on a kernel with IPVS, so both are
 //! also measured with `dnsrr`.
 
-use super::place::Place;
+use super::place::Netns;
 use super::{IDLE, NETWORK, polite};
 use crate::api::{Api, list, until};
 use crate::figures::record_time;
@@ -58,7 +58,7 @@ async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()
     idle["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.role==manager"] });
     api.declare(&idle).await?;
     let place = until("the clients' container runs", async || {
-        Ok(Some(Place::of_service(&api, IDLE, NETWORK).await?.place))
+        Ok(Some(Netns::of_service(&api, IDLE, NETWORK).await?.place))
     })
     .await?;
     let has_vips = name == "shoal" || Path::new("/proc/net/ip_vs").exists();
@@ -87,7 +87,7 @@ fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
     })
 }
 
-async fn update(api: &Api, place: &Place, replicas: usize) -> Result<(Duration, String)> {
+async fn update(api: &Api, place: &Netns, replicas: usize) -> Result<(Duration, String)> {
     let warm = place
         .thread(async || until("the service answers", async || request().await.map(Some)).await);
     shoal_spawn::spawn_blocking(|| warm.join()).await?.map_err(|_| anyhow!("a client died"))??;

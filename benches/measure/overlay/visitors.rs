@@ -1,6 +1,6 @@
 //! Clients of a web server that count what fails.
 
-use super::place::Place;
+use super::place::Netns;
 use super::polite;
 use anyhow::{Context as _, Result, anyhow};
 use std::fmt;
@@ -74,7 +74,7 @@ pub(crate) struct Visitors {
 
 impl Visitors {
     /// Lets clients in `place` ask the `servers` in turn.
-    pub(crate) fn start(place: &Place, servers: Vec<EntryPoint>, habit: Habit) -> Self {
+    pub(crate) fn start(place: &Netns, servers: Vec<EntryPoint>, habit: Habit) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&stop);
         let thread = place.thread(async move || {

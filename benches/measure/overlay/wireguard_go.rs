@@ -1,7 +1,7 @@
 //! The rival in userspace: Debian's wireguard-go between the same two hosts, with a network namespace behind each host
 //! in the place of a container.
 
-use super::place::Place;
+use super::place::Netns;
 use super::streams::Way;
 use crate::hosts::Hosts;
 use anyhow::{Context as _, Result};
@@ -20,7 +20,7 @@ pub(super) struct WireguardGo {
 }
 
 struct End {
-    host: Place,
+    host: Netns,
     /// Number of the host in the addresses.
     number: usize,
     /// Name of the device, and of the namespace that stands for a container.
@@ -34,7 +34,7 @@ impl WireguardGo {
         let mut ends = Vec::new();
         for (at, host) in HOSTS.into_iter().enumerate() {
             let pid = hosts.host(host)?.init_pid.context("a host without init")?;
-            ends.push(End::start(Place::of_process(pid), at + 1).await?);
+            ends.push(End::start(Netns::of_process(pid), at + 1).await?);
         }
         for (at, host) in HOSTS.into_iter().enumerate() {
             let own = &ends[at];
@@ -55,15 +55,15 @@ impl WireguardGo {
     pub(super) fn way(&self) -> Way {
         Way {
             name: "wireguard-go".to_owned(),
-            client: Place::named(&self.ends[0].name),
-            server: Place::named(&self.ends[1].name),
+            client: Netns::named(&self.ends[0].name),
+            server: Netns::named(&self.ends[1].name),
             address: Ipv4Addr::new(10, 88, 2, 2),
         }
     }
 }
 
 impl End {
-    async fn start(host: Place, number: usize) -> Result<Self> {
+    async fn start(host: Netns, number: usize) -> Result<Self> {
         let name = format!("shb{}n{number}", std::process::id());
         let process = host.start(&["wireguard-go", "-f", &name])?;
         let key = tempfile::NamedTempFile::new()?;

@@ -12,7 +12,9 @@ use shoal_model::control::request::{
 };
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::volume::status::BackupChoice;
-use shoal_model::volume::{BackupPolicy, CopyPolicy, Repository, Retention, Source, VolumePolicy};
+use shoal_model::volume::{
+    BackupPolicy, CopyPolicy, DataSource, Repository, Retention, VolumePolicy,
+};
 use shoal_model::{Labels, OperationId, SecretId, ServiceId, ServiceMode, ServiceSpec, Volume};
 use shoal_store::State;
 use std::time::Duration;
@@ -136,9 +138,9 @@ pub(crate) async fn run(world: World, database: Database) {
         };
         world.trace().note(format_args!("{action:?} of `{}` is next", volume.name));
         match action {
-            Action::Move => user.replace(&volume, Source::Holder).await,
+            Action::Move => user.replace(&volume, DataSource::Holder).await,
             Action::Restore => user.restore(&volume).await,
-            Action::Reset => user.replace(&volume, Source::Empty).await,
+            Action::Reset => user.replace(&volume, DataSource::Empty).await,
             Action::FailOverByHand | Action::AwaitFailover => user.lose_holder(&volume).await,
         }
         user.api.pause().await;
@@ -197,7 +199,7 @@ impl User {
         (is_chosen && !self.api.world.have_faults_ended()).then_some(after)
     }
 
-    async fn replace(&mut self, volume: &Volume, source: Source) {
+    async fn replace(&mut self, volume: &Volume, source: DataSource) {
         let request = request(volume, self.new_id(), source);
         if self.api.insist(request).await.is_some()
             && let Some(after) = self.interruption()
@@ -218,7 +220,7 @@ impl User {
             snapshot: Some(backup.made.snapshot.clone()),
             at: None,
         };
-        self.replace(volume, Source::Backup { repository: repository(), choice }).await;
+        self.replace(volume, DataSource::Backup { repository: repository(), choice }).await;
     }
 
     /// Takes the holder away until the volume has failed over. The user says that it is off only while that is true.
@@ -232,7 +234,7 @@ impl User {
         if is_by_hand {
             // The machine is off by the end of this pause.
             self.api.pause().await;
-            let request = request(volume, self.new_id(), Source::Copy);
+            let request = request(volume, self.new_id(), DataSource::Copy);
             self.api.insist(ReplaceVolumeData { holder_is_off: true, ..request }).await;
         }
         let wait_max = self.interruption().unwrap_or(OUTAGE_MAX);
@@ -247,7 +249,7 @@ impl User {
 }
 
 /// The leader chooses the target.
-const fn request(volume: &Volume, id: OperationId, source: Source) -> ReplaceVolumeData {
+const fn request(volume: &Volume, id: OperationId, source: DataSource) -> ReplaceVolumeData {
     ReplaceVolumeData {
         volume_id: volume.id,
         id,

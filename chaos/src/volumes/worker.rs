@@ -8,7 +8,7 @@ use shoal_engine::{Gate, Stamp};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder, VolumeReport};
 use shoal_model::volume::status::{FormerData, MadeBackup};
-use shoal_model::volume::{Fate, Layout, Operation, Source, Step};
+use shoal_model::volume::{DataSource, Fate, Layout, Operation, Step};
 use shoal_model::{NodeId, OperationId, Volume, VolumeId};
 use shoal_volumes::orders::{
     Guard, expects, has_copy, is_former_data, is_present_data, staging, stamp_of,
@@ -157,18 +157,18 @@ impl<'a> Worker<'a> {
     /// The target's part of an operation. `None`: there is nothing to report yet.
     fn stage(&mut self, operation: &Operation) -> Option<Progress> {
         if let Some(staged) = self.disk.staged.get(&operation.id) {
-            let is_finished = operation.source == Source::Holder && staged.is_sealed;
+            let is_finished = operation.source == DataSource::Holder && staged.is_sealed;
             return Some(if is_finished { Progress::Finished } else { Progress::Staged });
         }
         let content = match &operation.source {
-            Source::Holder | Source::Local(_) => return None,
-            Source::Copy => self.disk.copies.get(&self.volume().id).map(|copy| copy.content),
-            Source::Backup { choice, .. } => {
+            DataSource::Holder | DataSource::Local(_) => return None,
+            DataSource::Copy => self.disk.copies.get(&self.volume().id).map(|copy| copy.content),
+            DataSource::Backup { choice, .. } => {
                 self.order.restore_credentials.as_ref()?;
                 let id = choice.snapshot.as_ref()?;
                 self.world.with_ledger(|ledger| ledger.backups.get(id).copied())
             }
-            Source::Empty => Some(Content::EMPTY),
+            DataSource::Empty => Some(Content::EMPTY),
         };
         let Some(content) = content else {
             return Some(Progress::Failed("there is no such data".to_owned()));
@@ -195,7 +195,8 @@ impl<'a> Worker<'a> {
         };
         let standbys = volume.status.copies.iter().filter(|_| are_copies_due);
         let copies = standbys.map(|copy| (copy.node_id, Purpose::StandbyCopy));
-        let moving = volume.status.operation.as_ref().filter(|one| one.source == Source::Holder);
+        let moving =
+            volume.status.operation.as_ref().filter(|one| one.source == DataSource::Holder);
         let pass = moving.and_then(|operation| match operation.step {
             Step::Staging => Some((operation.target, Purpose::EarlyPass(operation.id))),
             Step::Finishing if self.runs.is_empty() => {

@@ -3,7 +3,7 @@
 //! The client defines their flags, so that its help is the same everywhere. `cli` and `cli/host` carry them out.
 
 pub use crate::args::machine::{InstallArgs, UninstallArgs};
-pub use crate::args::playground::{DIR_DEFAULT, Place, PlaygroundCommand};
+pub use crate::args::playground::{DIR_DEFAULT, PlaygroundCommand, PlaygroundDir};
 pub use crate::commands::print;
 pub use crate::doctor::report::{Check, Examination, Examine, Finding, Status, quoted};
 pub use crate::error::{CliError, INTERRUPTED, Result};

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::fields::{Fields, each};
-use crate::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
+use crate::node::{Body, Entries, Files, Node, SourceFile, Variables, joined, unreadable};
 use crate::report::{Report, suggestion};
 use crate::variables::Interpolation;
 use crate::{merge, read, short, yaml};
@@ -252,7 +252,7 @@ impl<'a, 'b> Loader<'a, 'b> {
     ) -> Result<Vec<Node>> {
         let text = self.fill.files.text(&file.path);
         let text = text.map_err(|err| unreadable(file.by, &file.path, err))?;
-        let source = Source {
+        let source = SourceFile {
             name: self.name_of(&file.path),
             dir: dir.to_owned(),
             variables: variables.clone(),

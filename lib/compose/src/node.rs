@@ -23,7 +23,7 @@ pub(crate) type Entries = BTreeMap<String, Node>;
 
 /// A file, and what its paths and variables refer to.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct SourceFile {
     /// The file's name, as messages show it.
     pub(crate) name: String,
     /// The absolute directory that relative paths start from. Empty for a text that belongs to no folder.
@@ -37,7 +37,7 @@ pub(crate) struct Source {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
-    pub(crate) source: Rc<Source>,
+    pub(crate) source: Rc<SourceFile>,
     pub(crate) line: usize,
     /// The nearest key above it.
     pub(crate) key: Rc<str>,
@@ -69,7 +69,7 @@ pub(crate) enum Body {
 
 impl Node {
     /// The place of a whole file.
-    pub(crate) fn top(source: Source) -> Self {
+    pub(crate) fn top(source: SourceFile) -> Self {
         let source = source.into();
         Self { source, line: 1, key: "".into(), tag: None, body: Body::Null, is_anchored: false }
     }

@@ -6,7 +6,7 @@
 
 use crate::extensions::is_users_own;
 use crate::load::{Project, imply_jobs};
-use crate::node::{Body, Files, Node, Source};
+use crate::node::{Body, Files, Node, SourceFile};
 use crate::outline::is_remark;
 use crate::secret_data::SecretData;
 use crate::{layout, short, yaml};
@@ -64,7 +64,7 @@ impl Project<'_> {
 
 /// What a text of one document means by itself. Variables stay as they are, and a relative path is [`Body::Wrong`].
 fn read(text: &str, name: &str) -> Option<Node> {
-    let source = Source {
+    let source = SourceFile {
         name: name.to_owned(),
         dir: PathBuf::new(),
         variables: Rc::default(),

@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::indent::indented;
-use crate::node::{Body, Entries, Files, Node, Source, Tag};
+use crate::node::{Body, Entries, Files, Node, SourceFile, Tag};
 use crate::report::suggestion;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::borrow::Cow;
@@ -20,7 +20,7 @@ struct Open {
 }
 
 /// The documents of a file.
-pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec<Node>> {
+pub(crate) fn parse(text: &str, source: SourceFile, files: &Files<'_>) -> Result<Vec<Node>> {
     let top = Node::top(source);
     let mut open = Vec::<Open>::new();
     let mut anchors = BTreeMap::<usize, Node>::new();

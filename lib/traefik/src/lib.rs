@@ -1,6 +1,6 @@
 //! Translates Traefik's labels to Shoal's routes. See docs/reference/traefik.md.
 //!
-//! A [`Source`] is what one service or one file defines. Sources can refer to each other, so [`translate`] takes those
+//! A [`Definitions`] is what one service or one file defines. Sources can refer to each other, so [`translate`] takes those
 //! of a whole cluster together. This crate does no I/O and knows nothing of the store. The store parses the labels of
 //! each service once, and translates them when it is first asked after a change, never while it applies an entry.
 //!
@@ -27,7 +27,7 @@ mod tests;
 pub use file::FileError;
 pub use outcome::{Conflict, Contested, MadeRoute, Translation};
 pub use scope::{Input, OwnRoute};
-pub use source::Source;
+pub use source::Definitions;
 
 use host::Site;
 use router::{Claim, Ports};

@@ -7,7 +7,7 @@ use crate::rule::{self, Region};
 use crate::schema;
 use crate::scope::{Definition, Refusal, Scope};
 use crate::section::{self, Label, Section, is_on};
-use crate::source::{LABELS_BYTES_MAX, Source};
+use crate::source::{Definitions, LABELS_BYTES_MAX};
 use shoal_model::route::{ForwardAuth, Host, RegexRedirect, RouteOptions};
 use shoal_model::route_options::{RequestHeader, Stage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -379,7 +379,7 @@ fn is_read(setting: &str, is_reviewed: bool) -> bool {
 /// Appends the middlewares that `list` names, in the order in which they see a request.
 fn expand<'a>(
     scope: &Scope<'a>,
-    user: &Source,
+    user: &Definitions,
     list: &'a Label,
     chain: &mut Vec<Definition<'a>>,
 ) -> Result<(), Refusal> {

@@ -4,7 +4,7 @@ use crate::middleware::{Effects, is_guarded};
 use crate::rule::{Region, Term};
 use crate::scope::{Definition, Refusal, RefusalKind, Scope};
 use crate::section::{Label, Section, content, has_group};
-use crate::source::{LABELS_BYTES_MAX, Source};
+use crate::source::{Definitions, LABELS_BYTES_MAX};
 use shoal_model::ServiceId;
 use shoal_model::route::{BackendProtocol, ROUTES_PER_SERVICE_MAX, RouteOptions, RouteTls};
 use shoal_model::traefik::EntryPoint;
@@ -19,7 +19,7 @@ const UNREVIEWED: &str = "0.1.0 did not open it: answer `shoal swarm update --tr
 /// One alternative of a router's rule, and what is to become of its requests.
 #[derive(Clone)]
 pub(crate) struct Claim<'a> {
-    pub(crate) source: &'a Source,
+    pub(crate) source: &'a Definitions,
     pub(crate) router: &'a str,
     pub(crate) term: &'a Term,
     pub(crate) region: Region,
@@ -44,7 +44,7 @@ pub(crate) enum Ports {
 /// A route that a claim may open.
 #[derive(Clone)]
 pub(crate) struct Opening<'a> {
-    pub(crate) service: &'a Source,
+    pub(crate) service: &'a Definitions,
     /// 0 if it only redirects.
     pub(crate) port: u16,
     pub(crate) options: RouteOptions,
@@ -57,7 +57,7 @@ pub(crate) struct Opening<'a> {
 /// The claims of all routers of `source`. Sentences on the labels without an effect are added to `notes`.
 pub(crate) fn claims<'a>(
     scope: &Scope<'a>,
-    source: &'a Source,
+    source: &'a Definitions,
     notes: &mut Vec<String>,
 ) -> Vec<Claim<'a>> {
     let doubt = source.doubt(scope.settings);
@@ -128,7 +128,7 @@ fn whole_hosts(mut claims: Vec<Claim<'_>>) -> Vec<Claim<'_>> {
 
 struct Router<'s, 'a> {
     scope: &'s Scope<'a>,
-    source: &'a Source,
+    source: &'a Definitions,
     name: &'a str,
     section: &'a Section,
 }
@@ -141,7 +141,7 @@ struct Judged<'a> {
 }
 
 struct Target<'a> {
-    service: &'a Source,
+    service: &'a Definitions,
     port: u16,
     protocol: BackendProtocol,
     task_tls: bool,
@@ -382,7 +382,7 @@ fn read_target<'a>(
 
 /// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens no route that the user has not
 /// reviewed. The other claims are limited to what the proxies of that version can match.
-fn keep_to_what_was_open(scope: &Scope<'_>, source: &Source, claims: &mut [Claim<'_>]) {
+fn keep_to_what_was_open(scope: &Scope<'_>, source: &Definitions, claims: &mut [Claim<'_>]) {
     let has = |claim: &Claim<'_>, key| {
         claim.source.routers.get(claim.router).is_some_and(|section| section.contains_key(key))
     };

@@ -1,7 +1,7 @@
 //! The names that all services and files of a cluster define, and what a name in a router stands for.
 
 use crate::section::{Label, Section, content};
-use crate::source::Source;
+use crate::source::Definitions;
 use shoal_model::ServiceId;
 use shoal_model::route::RouteSpec;
 use shoal_model::traefik::{EntryPoint, TraefikSettings};
@@ -19,7 +19,7 @@ const ENTRY_POINTS: [(&[&str], EntryPoint); 3] = [
 pub struct Input<'a> {
     pub settings: &'a TraefikSettings,
     /// The services with labels, and the files.
-    pub sources: Vec<&'a Source>,
+    pub sources: Vec<&'a Definitions>,
     pub own_routes: Vec<OwnRoute<'a>>,
 }
 
@@ -71,7 +71,7 @@ impl From<String> for Refusal {
 /// One definition of a name.
 #[derive(Clone, Copy)]
 pub(crate) struct Definition<'a> {
-    pub(crate) source: &'a Source,
+    pub(crate) source: &'a Definitions,
     pub(crate) section: &'a Section,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     pub(crate) fn new(input: &Input<'a>) -> Self {
-        let names = |objects: fn(&'a Source) -> &'a BTreeMap<String, Section>| {
+        let names = |objects: fn(&'a Definitions) -> &'a BTreeMap<String, Section>| {
             let mut names = Names::new();
             for &source in &input.sources {
                 for (name, section) in objects(source) {
@@ -114,7 +114,11 @@ impl<'a> Scope<'a> {
     }
 
     /// Another service that has a router of this name.
-    pub(crate) fn namesake(&self, source: &Source, router: &'a str) -> Option<&'a Source> {
+    pub(crate) fn namesake(
+        &self,
+        source: &Definitions,
+        router: &'a str,
+    ) -> Option<&'a Definitions> {
         let all = self.routers.get(&(false, router)).filter(|_| source.id.is_some())?;
         all.iter().map(|found| found.source).find(|other| other.id != source.id)
     }
@@ -122,7 +126,7 @@ impl<'a> Scope<'a> {
     /// The one meaning of a middleware that the label `list` of `user` names.
     pub(crate) fn middleware(
         &self,
-        user: &Source,
+        user: &Definitions,
         list: &Label,
         name: &'a str,
     ) -> Result<Definition<'a>, Refusal> {
@@ -141,7 +145,7 @@ impl<'a> Scope<'a> {
     }
 
     /// The definitions of a service of Traefik that `user` names.
-    pub(crate) fn services(&self, user: &Source, name: &'a str) -> &[Definition<'a>] {
+    pub(crate) fn services(&self, user: &Definitions, name: &'a str) -> &[Definition<'a>] {
         definitions(&self.services, user, name)
     }
 
@@ -149,7 +153,7 @@ impl<'a> Scope<'a> {
     pub(crate) fn choose(
         &self,
         all: &[Definition<'a>],
-        user: &Source,
+        user: &Definitions,
         label: &Label,
         name: &str,
     ) -> Result<Option<Definition<'a>>, Refusal> {
@@ -165,7 +169,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Whether the options of TLS with this name are known to ask for no certificate of the client.
-    pub(crate) fn is_open_tls(&self, user: &Source, name: &'a str) -> bool {
+    pub(crate) fn is_open_tls(&self, user: &Definitions, name: &'a str) -> bool {
         let is_default = matches!(name, "" | "default" | "default@file");
         let all =
             definitions(&self.tls_options, user, if is_default { "default@file" } else { name });
@@ -175,7 +179,11 @@ impl<'a> Scope<'a> {
 }
 
 /// A name without a provider is one of the provider that uses it.
-fn definitions<'n, 'a>(names: &'n Names<'a>, user: &Source, name: &'a str) -> &'n [Definition<'a>] {
+fn definitions<'n, 'a>(
+    names: &'n Names<'a>,
+    user: &Definitions,
+    name: &'a str,
+) -> &'n [Definition<'a>] {
     let key = match name.split_once('@') {
         None => (user.id.is_none(), name),
         Some((name, "docker" | "swarm")) => (false, name),

@@ -14,7 +14,7 @@ pub(crate) const LABELS_BYTES_MAX: usize = 16 << 10;
 
 /// The routers, services and middlewares of one service's labels, or of one file.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Source {
+pub struct Definitions {
     /// The name of the service or of the config.
     pub(crate) name: String,
     /// `None` for a file.
@@ -39,7 +39,7 @@ pub struct Source {
     pub(crate) stream_rules: Vec<Label>,
 }
 
-impl Source {
+impl Definitions {
     /// Reads the labels of a service and of its containers, of which those of the service win. `None` if it has none
     /// for Traefik, or has switched them off.
     pub fn of_service(id: ServiceId, spec: &ServiceSpec) -> Option<Self> {

@@ -48,10 +48,10 @@ impl Cluster {
     /// `---` stands between the labels of two services, which are called `s0`, `s1` and so on.
     fn translate(&self, services: &str) -> Translation {
         let source = |(number, lines)| {
-            Source::of_service(ServiceId::from_bits(number as u128), &spec(number, lines))
+            Definitions::of_service(ServiceId::from_bits(number as u128), &spec(number, lines))
         };
         let mut sources = Vec::from_iter(services.split("---").enumerate().filter_map(source));
-        sources.push(Source::of_file("file", &Labels::new(), self.file.as_bytes()).unwrap());
+        sources.push(Definitions::of_file("file", &Labels::new(), self.file.as_bytes()).unwrap());
         let service_id = ServiceId::from_bits(99);
         let own =
             self.own_routes.iter().map(|spec| OwnRoute { service_id, service_name: "own", spec });
@@ -249,7 +249,7 @@ fn middleware_is_taken_from_its_one_definition() {
         Cluster { file: "tls: {options: {default: {clientAuth: {caFiles: [a]}}}}", ..reviewed() };
     certificates.check(SITE, "", "certificates of clients");
     for wrong in ["a: b", "[", "http: {a: &a 1, b: *a}", "http: {a: '{{ env }}'}", "text"] {
-        assert!(Source::of_file("file", &Labels::new(), wrong.as_bytes()).is_err(), "{wrong}");
+        assert!(Definitions::of_file("file", &Labels::new(), wrong.as_bytes()).is_err(), "{wrong}");
     }
 }
 
@@ -362,7 +362,8 @@ fn guard_holds_however_its_router_is_spelt() {
     let first = format!("{SITE}\nr.all.priority=100");
     check(&format!("{first}---{ADMIN}\n{guard}\nr.admin.priority=0200"), "a.io !a.io/admin", "");
     assert!(
-        Source::of_file("file", &Labels::new(), b"http: {routers: {a: {<<: {rule: x}}}}").is_err()
+        Definitions::of_file("file", &Labels::new(), b"http: {routers: {a: {<<: {rule: x}}}}")
+            .is_err()
     );
 }
 

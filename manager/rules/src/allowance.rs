@@ -8,7 +8,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::ChangeAllowance;
 use shoal_model::id::AllowanceId;
 use shoal_model::stack_images::check_pattern;
-use shoal_model::volume::place::{Place, is_same_place};
+use shoal_model::volume::place::{RepositoryLocation, is_same_place};
 use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -113,7 +113,7 @@ fn checked(entry: &Allowed) -> Result<Allowed, Failure> {
         Allowed::Secret(_) | Allowed::Config(_) => {}
         Allowed::Image(pattern) => check_pattern(pattern).map_err(|why| refuse(&why))?,
         Allowed::Backup { location, secret } => {
-            Place::parse(location).map_err(|why| refuse(&why))?;
+            RepositoryLocation::parse(location).map_err(|why| refuse(&why))?;
             secret.as_deref().map_or(Ok(()), check_text)?;
         }
     }

@@ -6,7 +6,7 @@ use shoal_model::error::{ReportedError, printable_bytes};
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
-use shoal_model::volume::rehearsal::Verdict;
+use shoal_model::volume::rehearsal::RehearsalOutcome;
 use shoal_model::volume::status::{MadeBackup, Shortage, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
 use shoal_store::State;
@@ -45,7 +45,7 @@ pub(crate) struct CheckedReport {
     pub(crate) copy: Option<StandbyCopy>,
     pub(crate) operation: Option<(OperationId, Progress)>,
     pub(crate) former: Vec<(u64, Option<String>)>,
-    pub(crate) rehearsal: Option<(OperationId, Verdict)>,
+    pub(crate) rehearsal: Option<(OperationId, RehearsalOutcome)>,
     pub(crate) shortage: Option<Shortage>,
     pub(crate) missing_bind: Option<String>,
     pub(crate) is_copy_damaged: bool,
@@ -160,12 +160,19 @@ fn standby_problem(reported: Option<&str>, is_damaged: bool) -> Option<String> {
     }
 }
 
-fn verdict(volume: &Volume, sender: NodeId, id: OperationId, reported: Verdict) -> Option<Verdict> {
+fn verdict(
+    volume: &Volume,
+    sender: NodeId,
+    id: OperationId,
+    reported: RehearsalOutcome,
+) -> Option<RehearsalOutcome> {
     let running = volume.status.rehearsals.running.as_ref()?;
     ((running.id, running.node_id) == (id, Some(sender))).then(|| match reported {
-        Verdict::Passed(snapshot) => Verdict::Passed(printable_bytes(&snapshot, NAME_BYTES_MAX)),
-        Verdict::Failed(reason) => Verdict::Failed(text(&reason)),
-        Verdict::Unfit(reason) => Verdict::Unfit(text(&reason)),
+        RehearsalOutcome::Passed(snapshot) => {
+            RehearsalOutcome::Passed(printable_bytes(&snapshot, NAME_BYTES_MAX))
+        }
+        RehearsalOutcome::Failed(reason) => RehearsalOutcome::Failed(text(&reason)),
+        RehearsalOutcome::Unfit(reason) => RehearsalOutcome::Unfit(text(&reason)),
     })
 }
 

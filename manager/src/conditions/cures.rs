@@ -4,7 +4,7 @@
 //! can offer it as a button. It loses no data, and the leader would accept its request in the state that it was derived
 //! from. A condition has none while its cure is already under way, or if a person has to look first.
 
-use shoal_model::certificate::{Certificate, Source};
+use shoal_model::certificate::{Certificate, CertificateSource};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Subject};
 use shoal_model::stack::{Member, Stage};
 use shoal_model::{Service, Volume};
@@ -135,6 +135,7 @@ fn can_share_an_instant(state: &State, volume: &Volume) -> bool {
 
 /// Only a certificate that the cluster orders itself can be renewed, and that helps only while an order waits after a failure.
 fn of_certificate(certificate: &Certificate) -> Option<Cure> {
-    let is_ordered = matches!(certificate.source, Source::Acme(_) | Source::Local);
+    let is_ordered =
+        matches!(certificate.source, CertificateSource::Acme(_) | CertificateSource::Local);
     (is_ordered && certificate.trouble.is_some()).then_some(Cure::RenewCertificate)
 }

@@ -3,7 +3,7 @@
 use super::handler::{Call, Handler};
 use shoal_model::control::request::{ChangeEntrance, GetEntrance, LeaveEntrance, LeaveForShutdown};
 use shoal_model::entrance::{
-    EntranceChange, EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing,
+    EntranceChange, EntranceView, HOLD_DEFAULT, IngressNodeView, LeaveProgress, NodeStanding,
 };
 use shoal_model::{Availability, Node, Timestamp};
 use shoal_rules::Failure;
@@ -81,7 +81,7 @@ fn view(state: &State, now: Timestamp) -> EntranceView {
         let departure = shown.departures.get(&node.id).copied();
         let is_spared = departure.is_some()
             || node.spec.availability == Availability::Drain
-            || member.is_some_and(|member| member.standing == Standing::Leaving);
+            || member.is_some_and(|member| member.standing == NodeStanding::Leaving);
         IngressNodeView {
             id: node.id,
             name: node.display_name(),

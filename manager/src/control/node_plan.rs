@@ -7,7 +7,7 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
 use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};
 use shoal_model::spec::OnPartition;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::{
     Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Volume,
 };
@@ -119,7 +119,7 @@ fn move_volumes(
         let request = ReplaceVolumeData {
             volume_id: volume.id,
             id: OperationId::from_bits(call.context.ids.bits()),
-            source: Source::Holder,
+            source: DataSource::Holder,
             target: None,
             holder_is_off: false,
             force: false,

@@ -10,7 +10,7 @@ use shoal_model::placement::Move;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{DeploymentState, Stack};
 use shoal_model::task::ExitCause;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::{Node, Service, ServiceMode, Task, TaskState, Timestamp, Volume};
 use shoal_rules::volumes::changes::operation_name;
 use shoal_store::{Change, ChangeKind, Entity};
@@ -139,7 +139,7 @@ fn of_volume(
     let mut event = event.with(NODE_ID_LABEL, volume.node_id.to_string());
     if let Some(operation) = volume.status.operation.as_ref().filter(|_| action == "update") {
         event = event.with("operation", operation_name(volume, operation));
-        if let Source::Backup { choice, .. } = &operation.source
+        if let DataSource::Backup { choice, .. } = &operation.source
             && let Some(snapshot) = &choice.snapshot
         {
             event = event.with("snapshot", snapshot);

@@ -4,7 +4,7 @@ use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_ima
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::images::{
-    DownloadPlan, DownloadState, RegistryUse, STARVED_AFTER_MS, Source, scatter,
+    DownloadPlan, DownloadState, ImagePeer, RegistryUse, STARVED_AFTER_MS, scatter,
 };
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -152,21 +152,26 @@ impl Download {
 
 /// The nodes that `node` shares build steps with. A step can't be verified, and may hold secrets, so both sides must be
 /// trusted.
-pub(super) fn builders(state: &State, catalogue: &Catalogue, node: NodeId) -> Vec<Source> {
+pub(super) fn builders(state: &State, catalogue: &Catalogue, node: NodeId) -> Vec<ImagePeer> {
     let others =
         state.nodes().map(|other| other.id).filter(|id| *id != node && catalogue.knows(*id));
     let others = others.filter(|id| is_trusted(state, node) && is_trusted(state, *id));
     others.filter_map(|id| source(state, id, true)).take(BUILDERS_MAX).collect()
 }
 
-fn source(state: &State, node_id: NodeId, origin: bool) -> Option<Source> {
+fn source(state: &State, node_id: NodeId, origin: bool) -> Option<ImagePeer> {
     let node = state.node(node_id)?;
     let addr = node.description.as_ref()?.bulk_addr?;
-    Some(Source { node_id, addr, origin, key: Some(node.public_key_digest) })
+    Some(ImagePeer { node_id, addr, origin, key: Some(node.public_key_digest) })
 }
 
 /// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to the next.
-fn choose(state: &State, node: NodeId, all: &BTreeMap<NodeId, bool>, origin: bool) -> Vec<Source> {
+fn choose(
+    state: &State,
+    node: NodeId,
+    all: &BTreeMap<NodeId, bool>,
+    origin: bool,
+) -> Vec<ImagePeer> {
     let ids = all.iter().filter(|(_, is_origin)| **is_origin == origin);
     let mut ids: Vec<_> = ids.map(|(id, _)| (scatter((node, id)), *id)).collect();
     ids.sort_unstable();

@@ -3,7 +3,7 @@
 
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
-use shoal_model::volume::{BtrfsSupport, Source, Step, declaration};
+use shoal_model::volume::{BtrfsSupport, DataSource, Step, declaration};
 use shoal_model::{NodeId, OperationId, Task, TaskId, Timestamp, Volume, VolumeId, fence};
 use shoal_rules::access::Later;
 use shoal_rules::task::{is_on_down_node, longest_fence_timeout};
@@ -280,8 +280,12 @@ pub(super) fn to_prepare(
             volume.declared = declared.clone();
             let is_by_deployer = Later::new(state).has_deployers_settings(service);
             set_policy(&mut volume, policy, is_by_deployer, now);
-            volume.status.operation =
-                Some(operation(OperationId::from_bits(ids.bits()), Source::Holder, node.id, now));
+            volume.status.operation = Some(operation(
+                OperationId::from_bits(ids.bits()),
+                DataSource::Holder,
+                node.id,
+                now,
+            ));
             if volume.has_local_data() && check_layout(&volume, node).is_ok() {
                 prepared.push(volume);
             }

@@ -5,7 +5,7 @@ use rustls_pki_types::PrivateKeyDer;
 use shoal_model::certificate::Certificate;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::ObjectKey;
-use shoal_model::entrance::Standing;
+use shoal_model::entrance::NodeStanding;
 use shoal_model::ingress::{ProxyRoute, SiteCertificate};
 use shoal_model::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
@@ -270,7 +270,7 @@ pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>
     }
 }
 
-fn standing_of(entity: Option<&Entity>) -> Option<Standing> {
+fn standing_of(entity: Option<&Entity>) -> Option<NodeStanding> {
     let node = entity?.as_node()?;
     is_ingress_node(node).then(|| unchecked(node))
 }

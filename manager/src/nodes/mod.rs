@@ -3,7 +3,7 @@
 //! Address, key and state come from this manager's own copy of the store. That needs no quorum: a full disk may be the
 //! reason why there is none, and the user must still be able to find and free it.
 
-use shoal_model::images::Source;
+use shoal_model::images::ImagePeer;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Node, NodeId, NodeState};
 use shoal_store::Store;
@@ -28,9 +28,9 @@ impl Directory for StoreDirectory {
 }
 
 /// The node as a target for an image. `None` if it is down, or its address is not known.
-pub fn image_target(node: &Node) -> Option<Source> {
+pub fn image_target(node: &Node) -> Option<ImagePeer> {
     let addr = bulk_addr(node, false).ok()?;
-    Some(Source { node_id: node.id, addr, origin: false, key: Some(node.public_key_digest) })
+    Some(ImagePeer { node_id: node.id, addr, origin: false, key: Some(node.public_key_digest) })
 }
 
 /// A node behind a NAT can only be reached at its address in the mesh, which is tried second.

@@ -9,7 +9,7 @@ use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::volume::claimed;
 use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
-use shoal_scheduler::{Place, Relation, constraint, platform_matches};
+use shoal_scheduler::{AffinityDomain, Relation, constraint, platform_matches};
 use std::collections::BTreeSet;
 
 /// Why a node can't take a task.
@@ -141,8 +141,8 @@ fn has_task(
 ) -> bool {
     let counts = |task: &Task| task.service_id == service_id && stays(task) && counts(task);
     match relation.place_of(node) {
-        Place::Node(id) => state.tasks_by_node(id).any(|task| counts(task)),
-        place @ Place::Label(_) => {
+        AffinityDomain::Node(id) => state.tasks_by_node(id).any(|task| counts(task)),
+        place @ AffinityDomain::Label(_) => {
             let tasks = state.tasks_by_service(service_id).filter(|task| counts(task));
             let mut nodes = tasks.filter_map(|task| state.node(task.node_id?));
             nodes.any(|node| Relation::counts(node) && relation.place_of(node) == place)

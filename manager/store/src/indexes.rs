@@ -12,7 +12,7 @@ use shoal_model::route::{RouteKey, RouteSpec};
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
 use shoal_model::{ContainerId, NetworkId, NodeId, Resources, ServiceId, Task, TaskId, VolumeId};
-use shoal_traefik::{Source, Translation};
+use shoal_traefik::{Definitions, Translation};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
@@ -117,7 +117,7 @@ pub(crate) struct Indexes {
     pub(crate) routes: OrdMap<(RouteKey, ServiceId), Arc<RouteSpec>>,
     pub(crate) services_routed: OrdSet<ServiceId>,
     /// What the labels for Traefik of such services define.
-    pub(crate) label_sources: OrdMap<ServiceId, Arc<Source>>,
+    pub(crate) label_sources: OrdMap<ServiceId, Arc<Definitions>>,
     pub(crate) translation: LazyTranslation,
     pub(crate) credentials_by_identity: OrdSet<(IdentityId, CredentialId)>,
     pub(crate) credentials_by_parent: OrdSet<(CredentialId, CredentialId)>,

@@ -4,7 +4,7 @@
 
 use super::change::Entity;
 use super::state::State;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::{RecordedStack, Volume, is_named_after};
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ impl State {
             });
             let source = volume.status.operation.as_ref().map(|operation| &operation.source);
             let origin = match source {
-                Some(Source::Backup { choice, .. }) => {
+                Some(DataSource::Backup { choice, .. }) => {
                     choice.volume_id.and_then(|id| self.volume(id)?.stack())
                 }
                 Some(_) | None => None,

@@ -9,8 +9,8 @@ use shoal_model::secret::SecretKind;
 use shoal_model::volume::credentials::{
     Credentials, InvalidCredentials, PASSWORD, SSH_KNOWN_HOSTS,
 };
-use shoal_model::volume::place::{Place, PlaceError, is_same_place};
-use shoal_model::volume::{Repository, Source};
+use shoal_model::volume::place::{PlaceError, RepositoryLocation, is_same_place};
+use shoal_model::volume::{DataSource, Repository};
 
 const WHY_APART: &str =
     "workers can open the backups of volumes, and those of the cluster hold its keys";
@@ -64,13 +64,13 @@ impl State {
     /// # Errors
     /// The location or the secret is wrong.
     pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, RepositoryError> {
-        let place = Place::parse(&repository.location);
+        let place = RepositoryLocation::parse(&repository.location);
         let place = place.map_err(|why| RepositoryError::Location { why })?;
         let credentials = self.credentials_in(&repository.secret)?;
         let secret = &repository.secret;
         let has_ssh =
             credentials.ssh_key.is_some() && credentials.variables.0.contains_key(SSH_KNOWN_HOSTS);
-        if matches!(place, Place::Sftp { .. }) && !has_ssh {
+        if matches!(place, RepositoryLocation::Sftp { .. }) && !has_ssh {
             return Err(RepositoryError::NoSshKey { secret: secret.clone() });
         }
         Ok(credentials)
@@ -83,8 +83,11 @@ impl State {
         let policies = self.volumes().map(|it| &it.policy).chain(declared);
         let restored =
             self.volumes().filter_map(|volume| match &volume.status.operation.as_ref()?.source {
-                Source::Backup { repository, .. } => Some(repository),
-                Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
+                DataSource::Backup { repository, .. } => Some(repository),
+                DataSource::Holder
+                | DataSource::Copy
+                | DataSource::Empty
+                | DataSource::Local(_) => None,
             });
         let written = policies.filter_map(|policy| Some(&policy.backup.as_ref()?.repository));
         written.chain(restored).try_for_each(|other| self.keep_apart(own, other))

@@ -9,7 +9,7 @@ use shoal_model::route::{Host, PathPrefix, RouteKey, RouteSpec};
 use shoal_model::secret::SecretKind;
 use shoal_model::traefik::{LabelRoute, TraefikSettings};
 use shoal_model::{ClusterSpec, Secret, Service, ServiceId, ServiceSpec};
-use shoal_traefik::{Input, MadeRoute, OwnRoute, Source, Translation};
+use shoal_traefik::{Definitions, Input, MadeRoute, OwnRoute, Translation};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub(crate) fn add(service: &Service, indexes: &mut Indexes) {
     for route in &service.spec.routes {
         indexes.routes.insert((route.key.clone(), service.id), Arc::new(route.clone()));
     }
-    if let Some(source) = Source::of_service(service.id, &service.spec) {
+    if let Some(source) = Definitions::of_service(service.id, &service.spec) {
         indexes.label_sources.insert(service.id, Arc::new(source));
     }
     if is_routed(service) {
@@ -126,12 +126,12 @@ impl State {
         // Validation keeps these configs present and readable. Their routers may close paths, so nothing opens without them.
         let files = settings.configs.iter().map(|name| {
             let config = self.secret_by_name(SecretKind::Config, name)?;
-            Source::of_file(name, &config.spec.labels, &config.newest.data.0).ok()
+            Definitions::of_file(name, &config.spec.labels, &config.newest.data.0).ok()
         });
         let Some(mut fresh) = files.collect::<Option<Vec<_>>>() else {
             return Translation::default();
         };
-        fresh.extend(changed.and_then(|(id, spec)| Source::of_service(id, spec)));
+        fresh.extend(changed.and_then(|(id, spec)| Definitions::of_service(id, spec)));
         let stored = self.indexes.label_sources.iter().filter(|(id, _)| is_kept(**id));
         let sources = stored.map(|(_, source)| &**source).chain(&fresh).collect();
 

@@ -4,7 +4,7 @@ use super::change::Entity;
 use super::state::State;
 use shoal_model::secret::SecretKind;
 use shoal_model::spec::OnPartition;
-use shoal_model::volume::{Repository, Source, VolumePolicy, VolumeStatus};
+use shoal_model::volume::{DataSource, Repository, VolumePolicy, VolumeStatus};
 use shoal_model::{
     Node, NodeId, NodeState, Secret, Service, Task, TaskId, TaskState, Volume, VolumeId,
 };
@@ -127,7 +127,7 @@ impl State {
         };
         let in_restore = |volume: &Volume| {
             let source = volume.status.operation.as_ref().map(|operation| &operation.source);
-            matches!(source, Some(Source::Backup { repository, .. }) if opens(repository))
+            matches!(source, Some(DataSource::Backup { repository, .. }) if opens(repository))
         };
         if let Some(volume) =
             self.volumes().find(|volume| in_policy(&volume.policy) || in_restore(volume))

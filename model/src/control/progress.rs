@@ -120,13 +120,13 @@ pub struct CanaryView {
 
 /// What a service runs, measured by its stack's newest deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct VersionStanding {
     pub runs: Running,
     /// Why, in words for the user. It may be empty.
     pub note: String,
 }
 
-/// The version in a [`Standing`].
+/// The version in a [`VersionStanding`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Running {
     /// The deployment had nothing to change.
@@ -155,7 +155,7 @@ pub struct MemberView {
     pub progress: Option<ServiceProgress>,
     /// Only if the deployment has failed, goes back, or has a canary.
     #[serde(default, with = "Added::<9, 250>")]
-    pub standing: Option<Standing>,
+    pub standing: Option<VersionStanding>,
     /// The names of all services in its `depends_on`.
     #[serde(default, with = "Added::<9, 850>")]
     pub depends_on: Vec<String>,

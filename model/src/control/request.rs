@@ -29,7 +29,7 @@ use crate::storage::policy::ClusterBackupPolicy;
 use crate::storage::status::{BackupChoice, MadeBackup};
 use crate::volume::credentials::Credentials;
 use crate::volume::restore::{BackupList, Goal, Pick, RestoreAnswer};
-use crate::volume::{Repository, Source, VolumePolicy};
+use crate::volume::{DataSource, Repository, VolumePolicy};
 use crate::{
     Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret,
     SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId, level,
@@ -180,7 +180,7 @@ requests! {
         volume_id: VolumeId,
         /// The caller chooses the id, so that a repeated request starts one operation.
         id: OperationId,
-        source: Source,
+        source: DataSource,
         /// `None`: the leader chooses. That is the node of the best copy for a failover, another node that fits for a
         /// move, and otherwise the holder if it answers.
         target: Option<NodeId>,

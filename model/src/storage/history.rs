@@ -49,7 +49,7 @@ pub struct Origin {
 
 /// What a snapshot is to a volume, the most trusted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum SnapshotStanding {
     /// It is in the history.
     Known,
     /// It has the volume's id, and is from before a partial history.
@@ -64,7 +64,7 @@ pub enum Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Judged<'a> {
     pub backup: &'a ListedBackup,
-    pub standing: Standing,
+    pub standing: SnapshotStanding,
     /// Its index in [`BackupHistory::known`].
     pub index: Option<usize>,
     /// The snapshot's own time, unless the cluster knows that to be too late.
@@ -111,7 +111,7 @@ impl BackupHistory {
             let mut matches = judged.iter_mut().filter(|entry| known.is(&entry.backup.snapshot));
             // A short id can be matched on purpose, and then neither snapshot is believed.
             if let (Some(entry), None) = (matches.next(), matches.next()) {
-                entry.standing = Standing::Known;
+                entry.standing = SnapshotStanding::Known;
                 entry.index = Some(index);
                 entry.at = entry.at.min(known.at);
             }
@@ -123,9 +123,9 @@ impl BackupHistory {
             let is_own = entry.backup.volume_id == Some(id);
             let is_older = start.is_some_and(|start| entry.at < start);
             if is_older && (is_own || is_inherited(entry.backup)) {
-                entry.standing = Standing::Older;
+                entry.standing = SnapshotStanding::Older;
             } else if is_own || (has_made_none && is_inherited(entry.backup)) {
-                entry.standing = Standing::Unrecorded;
+                entry.standing = SnapshotStanding::Unrecorded;
             }
         }
         judged
@@ -135,6 +135,6 @@ impl BackupHistory {
 impl<'a> Judged<'a> {
     /// A snapshot that nothing is known about.
     pub const fn foreign(backup: &'a ListedBackup) -> Self {
-        Self { backup, standing: Standing::Foreign, index: None, at: backup.at }
+        Self { backup, standing: SnapshotStanding::Foreign, index: None, at: backup.at }
     }
 }

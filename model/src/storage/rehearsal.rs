@@ -53,7 +53,7 @@ pub struct FailedRehearsal {
 
 /// How a rehearsal has ended on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum RehearsalOutcome {
     /// The command has succeeded on this snapshot of the volume.
     Passed(String),
     /// The backup did not come back, or the command has failed on it.

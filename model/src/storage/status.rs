@@ -292,7 +292,7 @@ pub struct Failure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub id: OperationId,
-    pub source: Source,
+    pub source: DataSource,
     /// The holder afterwards. It may be the present one.
     pub target: NodeId,
     pub step: Step,
@@ -301,7 +301,7 @@ pub struct Operation {
     pub stopped_at: Option<Timestamp>,
     /// The holder does not answer and its tasks were given up, by the operator's word or after their fence.
     pub is_holder_off: bool,
-    /// For [`Source::Copy`]: the snapshot that the volumes of a group have in common. `None`: the newest.
+    /// For [`DataSource::Copy`]: the snapshot that the volumes of a group have in common. `None`: the newest.
     #[serde(default, with = "Setting::<9, 7>")]
     pub snapshot: Option<u128>,
     /// The epoch after the switch, if that must skip some that a disk has and the record does not know.
@@ -311,7 +311,7 @@ pub struct Operation {
 
 /// Where the data of an [`Operation`] comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Source {
+pub enum DataSource {
     /// The holder's data. With the holder as the target, this converts the volume to another [`Layout`].
     Holder,
     /// The target's standby copy.
@@ -346,7 +346,7 @@ pub enum Step {
     Staging,
     /// The tasks stop. From here on no task gets the volume.
     Stopping,
-    /// No task runs. The holder sends the last difference, which is verified. Only [`Source::Holder`] has this step.
+    /// No task runs. The holder sends the last difference, which is verified. Only [`DataSource::Holder`] has this step.
     Finishing,
     /// The switch is made. The new holder puts the staged data in place.
     Activating,
@@ -356,7 +356,7 @@ pub enum Step {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub id: OperationId,
-    pub source: Source,
+    pub source: DataSource,
     pub at: Timestamp,
     /// For how long no task could have the volume.
     pub stopped_for: Duration,

@@ -15,7 +15,7 @@ use crate::secret::TaskFiles;
 use crate::storage::checks::CheckVerdict;
 use crate::storage::found::FoundData;
 use crate::storage::policy::Repository;
-use crate::storage::rehearsal::Verdict;
+use crate::storage::rehearsal::RehearsalOutcome;
 use crate::storage::status::{Layout, MadeBackup, Shortage};
 use crate::{NodeId, OperationId, Task, Version, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,7 @@ pub struct VolumeReport {
     pub copy_snapshots: Vec<u128>,
     /// From the node that rehearses a backup, once it has removed the spare volumes again.
     #[serde(default, with = "Added::<9, 45>")]
-    pub rehearsal: Option<(OperationId, Verdict)>,
+    pub rehearsal: Option<(OperationId, RehearsalOutcome)>,
     /// From the holder or a node with a standby copy.
     #[serde(default, with = "Added::<9, 82>")]
     pub shortage: Option<Shortage>,

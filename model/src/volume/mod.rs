@@ -16,7 +16,7 @@ pub use mounting::declaration;
 pub use policy::{
     BackupPolicy, CopyPolicy, Protection, Repository, Retention, Snapshots, VolumePolicy,
 };
-pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
+pub use status::{DataSource, Fate, Layout, Operation, Step, VolumeStatus};
 
 use crate::spec::MountKind;
 use crate::{Labels, Meta, NodeId, Service, ServiceId, ServiceMode, TaskSpec, Timestamp, VolumeId};

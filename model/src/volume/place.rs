@@ -5,7 +5,7 @@ const LOCATION_BYTES_MAX: usize = 1024;
 
 /// A checked location of a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place<'a> {
+pub enum RepositoryLocation<'a> {
     /// An absolute path on the node.
     Folder(&'a str),
     S3,
@@ -33,7 +33,7 @@ pub enum PlaceError {
     UnknownKind,
 }
 
-impl<'a> Place<'a> {
+impl<'a> RepositoryLocation<'a> {
     /// Reads a location as restic writes it.
     ///
     /// # Errors
@@ -99,11 +99,17 @@ mod tests {
 
     #[test]
     fn three_kinds_of_place_are_read() {
-        let sftp = |login, port| Ok(Place::Sftp { login, port });
-        assert_eq!(Place::parse("/mnt/b"), Ok(Place::Folder("/mnt/b")));
-        assert_eq!(Place::parse("s3:http://10.0.0.1:9000/b/c"), Ok(Place::S3));
-        assert_eq!(Place::parse("sftp:me@box.example:/b"), sftp("me@box.example", None));
-        assert_eq!(Place::parse("sftp://me@box:23//b"), sftp("me@box", Some(23)));
+        let sftp = |login, port| Ok(RepositoryLocation::Sftp { login, port });
+        assert_eq!(RepositoryLocation::parse("/mnt/b"), Ok(RepositoryLocation::Folder("/mnt/b")));
+        assert_eq!(
+            RepositoryLocation::parse("s3:http://10.0.0.1:9000/b/c"),
+            Ok(RepositoryLocation::S3)
+        );
+        assert_eq!(
+            RepositoryLocation::parse("sftp:me@box.example:/b"),
+            sftp("me@box.example", None)
+        );
+        assert_eq!(RepositoryLocation::parse("sftp://me@box:23//b"), sftp("me@box", Some(23)));
         assert!(is_same_place("s3:host/b/", "s3:https://host/b") && !is_same_place("/a", "/a/b"));
     }
 
@@ -121,7 +127,7 @@ mod tests {
             "//.",
         ];
         for location in refused {
-            assert!(Place::parse(location).is_err(), "{location}");
+            assert!(RepositoryLocation::parse(location).is_err(), "{location}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The programs that backups need on a node.
 
-use super::place::Place;
+use super::place::RepositoryLocation;
 use crate::Node;
 
 /// A node lacks a program that a repository needs.
@@ -19,7 +19,8 @@ pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
     if !programs.has_restic {
         return Some("restic");
     }
-    let needs_ssh = matches!(Place::parse(location), Ok(Place::Sftp { .. }));
+    let needs_ssh =
+        matches!(RepositoryLocation::parse(location), Ok(RepositoryLocation::Sftp { .. }));
     (needs_ssh && !programs.has_ssh).then_some("openssh-client")
 }
 

@@ -3,8 +3,8 @@
 use super::found::Doubt;
 use super::status::{BackupRecord, FormerData, MadeBackup, StandbyCopy};
 use super::{
-    BackupPolicy, Claim, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey,
-    SlotName, Snapshots, Source, Step, Volume, VolumePlugin, claimed, rehearsal, sharing,
+    BackupPolicy, Claim, CopyPolicy, DataSource, Fate, Layout, Operation, Repository, Retention,
+    SlotKey, SlotName, Snapshots, Step, Volume, VolumePlugin, claimed, rehearsal, sharing,
 };
 use crate::spec::{MountKind, OnPartition};
 use crate::{
@@ -252,7 +252,7 @@ fn volume(change: impl FnOnce(&mut Volume)) -> Volume {
 fn moving(step: Step, change: impl FnOnce(&mut Operation)) -> Volume {
     let mut operation = Operation {
         id: OperationId::from_bits(1),
-        source: Source::Holder,
+        source: DataSource::Holder,
         target: node(2),
         step,
         started_at: Timestamp(0),

@@ -16,7 +16,7 @@ pub const GOOD_RUN: Duration = Duration::from_secs(10);
 
 /// The response to an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ExitResponse {
     /// Start a fresh container after this wait.
     Restart(Duration),
     /// The task ends in that state.
@@ -48,11 +48,12 @@ pub struct End {
 
 impl History {
     /// Decides how to respond to an exit, without recording it.
-    pub fn judge(&self, policy: &RestartPolicy, end: &End) -> Verdict {
+    pub fn judge(&self, policy: &RestartPolicy, end: &End) -> ExitResponse {
         if end.excused {
-            return Verdict::Restart(Duration::ZERO);
+            return ExitResponse::Restart(Duration::ZERO);
         }
-        let ended = Verdict::End(if end.success { TaskState::Complete } else { TaskState::Failed });
+        let ended =
+            ExitResponse::End(if end.success { TaskState::Complete } else { TaskState::Failed });
         let again = match policy.condition {
             RestartCondition::None => false,
             RestartCondition::OnFailure => !end.success,
@@ -63,7 +64,7 @@ impl History {
         }
         if end.monitored {
             // A task that should keep running has exited while it was monitored, so the update has failed.
-            return Verdict::End(TaskState::Failed);
+            return ExitResponse::End(TaskState::Failed);
         }
         if self.is_spent(policy, end.at) {
             return ended;
@@ -72,7 +73,7 @@ impl History {
             Some(ns) => Duration::from_nanos(ns),
             None => self.back_off(end.ran_for),
         };
-        Verdict::Restart(wait)
+        ExitResponse::Restart(wait)
     }
 
     fn is_spent(&self, policy: &RestartPolicy, now: Timestamp) -> bool {
@@ -137,17 +138,17 @@ mod tests {
         RestartPolicy { condition, ..RestartPolicy::default() }
     }
 
-    fn check(condition: RestartCondition, success: bool, expected: Verdict) {
+    fn check(condition: RestartCondition, success: bool, expected: ExitResponse) {
         let verdict = History::default().judge(&policy(condition), &end(success, 1));
         assert_eq!(verdict, expected, "{condition:?} success={success}");
     }
 
     #[test]
     fn conditions_decide_about_the_first_exit() {
-        let restart = Verdict::Restart(Duration::ZERO);
-        check(RestartCondition::None, true, Verdict::End(TaskState::Complete));
-        check(RestartCondition::None, false, Verdict::End(TaskState::Failed));
-        check(RestartCondition::OnFailure, true, Verdict::End(TaskState::Complete));
+        let restart = ExitResponse::Restart(Duration::ZERO);
+        check(RestartCondition::None, true, ExitResponse::End(TaskState::Complete));
+        check(RestartCondition::None, false, ExitResponse::End(TaskState::Failed));
+        check(RestartCondition::OnFailure, true, ExitResponse::End(TaskState::Complete));
         check(RestartCondition::OnFailure, false, restart);
         check(RestartCondition::Any, true, restart);
         check(RestartCondition::Any, false, restart);
@@ -161,15 +162,15 @@ mod tests {
         for at in 0..12 {
             let end = end(false, at);
             match history.judge(&any, &end) {
-                Verdict::Restart(wait) => waits.push(wait.as_millis()),
-                Verdict::End(state) => panic!("{state}"),
+                ExitResponse::Restart(wait) => waits.push(wait.as_millis()),
+                ExitResponse::End(state) => panic!("{state}"),
             }
             history.restarted(&end);
         }
         assert_eq!(waits[..5], [0, 100, 200, 400, 800]);
         assert_eq!(waits[11], BACK_OFF_MAX.as_millis());
         let good = End { ran_for: GOOD_RUN, ..end(false, 100) };
-        assert_eq!(history.judge(&any, &good), Verdict::Restart(Duration::ZERO));
+        assert_eq!(history.judge(&any, &good), ExitResponse::Restart(Duration::ZERO));
     }
 
     #[test]
@@ -183,23 +184,23 @@ mod tests {
         };
         for at in [0, 10] {
             let end = end(false, at);
-            assert_eq!(history.judge(&policy, &end), Verdict::Restart(Duration::from_secs(3)));
+            assert_eq!(history.judge(&policy, &end), ExitResponse::Restart(Duration::from_secs(3)));
             history.restarted(&end);
         }
         let spent = history.judge(&policy, &end(false, 20));
-        assert_eq!(spent, Verdict::End(TaskState::Failed));
+        assert_eq!(spent, ExitResponse::End(TaskState::Failed));
         let later = history.judge(&policy, &end(false, 65));
-        assert_eq!(later, Verdict::Restart(Duration::from_secs(3)));
+        assert_eq!(later, ExitResponse::Restart(Duration::from_secs(3)));
     }
 
     #[test]
     fn in_the_monitor_window_the_first_exit_is_the_end() {
         let monitored = End { monitored: true, ..end(true, 1) };
-        let failed = Verdict::End(TaskState::Failed);
+        let failed = ExitResponse::End(TaskState::Failed);
         let history = History::default();
         assert_eq!(history.judge(&policy(RestartCondition::Any), &monitored), failed);
         let complete = history.judge(&policy(RestartCondition::None), &monitored);
-        assert_eq!(complete, Verdict::End(TaskState::Complete));
+        assert_eq!(complete, ExitResponse::End(TaskState::Complete));
     }
 
     #[test]
@@ -209,6 +210,6 @@ mod tests {
         let mut history = History::default();
         history.restarted(&fenced);
         assert_eq!(history, History::default());
-        assert_eq!(history.judge(&policy, &fenced), Verdict::Restart(Duration::ZERO));
+        assert_eq!(history.judge(&policy, &fenced), ExitResponse::Restart(Duration::ZERO));
     }
 }

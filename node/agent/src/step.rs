@@ -1,6 +1,6 @@
 //! The next action of one task: a pure function of its desired and observed state.
 
-use crate::repair::Verdict;
+use crate::repair::ExitResponse;
 use shoal_model::TaskState;
 
 /// The phase of the task's newest container.
@@ -13,7 +13,7 @@ pub enum Phase {
     /// The container has a process.
     Running,
     /// Exited by itself, with this verdict.
-    Exited(Verdict),
+    Exited(ExitResponse),
 }
 
 /// The state that the managers want.
@@ -111,9 +111,9 @@ fn advance(situation: &Situation) -> Action {
             Action::Report(TaskState::Running)
         }
         Phase::Running => Action::Follow,
-        Phase::Exited(Verdict::End(state)) => Action::Report(state),
-        Phase::Exited(Verdict::Restart(_)) if !situation.has_lease => Action::AwaitLease,
-        Phase::Exited(Verdict::Restart(_)) => Action::Replace,
+        Phase::Exited(ExitResponse::End(state)) => Action::Report(state),
+        Phase::Exited(ExitResponse::Restart(_)) if !situation.has_lease => Action::AwaitLease,
+        Phase::Exited(ExitResponse::Restart(_)) => Action::Replace,
         Phase::Absent | Phase::Created if situation.observed < TaskState::Accepted => {
             Action::Report(TaskState::Accepted)
         }
@@ -130,8 +130,8 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    const RESTART: Phase = Phase::Exited(Verdict::Restart(Duration::ZERO));
-    const FAILED: Phase = Phase::Exited(Verdict::End(TaskState::Failed));
+    const RESTART: Phase = Phase::Exited(ExitResponse::Restart(Duration::ZERO));
+    const FAILED: Phase = Phase::Exited(ExitResponse::End(TaskState::Failed));
 
     fn check(observed: TaskState, wanted: Wanted, phase: Phase, expected: Action) {
         let situation = Situation { observed, wanted, phase, has_previous: false, has_lease: true };

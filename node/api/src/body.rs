@@ -16,7 +16,7 @@ use std::sync::Arc;
 const WARNINGS_MAX: usize = 32;
 
 /// A JSON body, read by Go's rules, and the place that stands for all of it.
-pub(crate) struct Typed<T>(pub(crate) T, pub(crate) Place);
+pub(crate) struct Typed<T>(pub(crate) T, pub(crate) BodyPath);
 
 impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Typed<T> {
     type Rejection = ApiError;
@@ -36,7 +36,7 @@ impl<T: DeserializeOwned> Typed<T> {
     /// Reads a whole body. The dialect decides whether unknown fields are a warning or an error.
     pub(crate) fn of(body: Value, dialect: Dialect) -> ApiResult<Self> {
         let decoded = go::decode(body).map_err(|err| ApiError::bad_request(err.to_string()))?;
-        let at = Place::root(dialect);
+        let at = BodyPath::root(dialect);
         for path in &decoded.unknown {
             let text = format!("unknown field `{path}`");
             match dialect {
@@ -98,14 +98,14 @@ impl Drop for Warnings {
 
 /// An object in a request's body.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct BodyPath {
     /// The path of the enclosing field. It is empty, or ends with a dot.
     prefix: String,
     dialect: Dialect,
     warnings: Warnings,
 }
 
-impl Place {
+impl BodyPath {
     /// The whole body of a request.
     pub(crate) fn root(dialect: Dialect) -> Self {
         Self { prefix: String::new(), dialect, warnings: Warnings::default() }

@@ -9,7 +9,7 @@ use crate::mounts::{Mount, MountKind, Mounted};
 use crate::options::{AttestFields, StepEvent};
 use crate::provenance::{Start, provenance};
 use crate::run::follow;
-use crate::sources::Source;
+use crate::sources::CopySource;
 use crate::stage::Stage;
 use crate::workspace::{private_dir, remove_container, set_access};
 use serde::Deserialize;
@@ -79,7 +79,7 @@ async fn scan(
     config.env =
         variables.iter().map(|(name, value)| format!("BUILDKIT_SCAN_{name}={value}")).collect();
     let root = Arc::new(job.engine.mount_image(&stage.files, None).await?);
-    let source = Source::new(root, "/".into(), "source".into());
+    let source = CopySource::new(root, "/".into(), "source".into());
     let mount = |kind, target: &str, writable| Mount {
         kind,
         target: target.to_owned(),

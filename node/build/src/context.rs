@@ -3,7 +3,7 @@
 use crate::client::Archive;
 use crate::error::{Result, blocking, invalid};
 use crate::files::{
-    Fetcher, Origin, Place, Supply, blame_context, read_rules, read_text, selection,
+    ContextOrigin, Fetcher, Origin, Supply, blame_context, read_rules, read_text, selection,
 };
 use crate::options::{BuildOptions, NamedContext};
 use shoal_tree::budget::Budget;
@@ -49,14 +49,14 @@ impl Context {
         let mut name = name.to_string_lossy()[1..].to_owned();
         let lone = format!("{ADDED_DOCKERFILE}Dockerfile");
         let place = match source {
-            ContextSource::Archive(tar) => Place::Here(fetcher.archive(tar).await?),
-            ContextSource::Remote(url) => Place::Here(fetcher.remote(&url, &lone).await?),
-            ContextSource::Directory(directory) => Place::Directory(directory),
+            ContextSource::Archive(tar) => ContextOrigin::Here(fetcher.archive(tar).await?),
+            ContextSource::Remote(url) => ContextOrigin::Here(fetcher.remote(&url, &lone).await?),
+            ContextSource::Directory(directory) => ContextOrigin::Directory(directory),
         };
         let budget = options.budget.clone();
         let found = match (&options.dockerfile_directory, &place) {
             (Some(directory), _)
-            | (None, Place::Directory(directory) | Place::Remote(directory)) => {
+            | (None, ContextOrigin::Directory(directory) | ContextOrigin::Remote(directory)) => {
                 let paths = [name.clone(), format!("{name}.dockerignore"), "dockerfile".to_owned()];
                 let files = fetcher.directory(directory, &selection(&paths), &[]).await?;
                 let name = name.clone();
@@ -65,7 +65,7 @@ impl Context {
                 })
                 .await?
             }
-            (None, Place::Here(files)) => {
+            (None, ContextOrigin::Here(files)) => {
                 if files.origin == Origin::File {
                     name = lone;
                 }
@@ -82,7 +82,7 @@ impl Context {
         if dockerfile.is_empty() {
             return Err(invalid(format!("the Dockerfile ({dockerfile_name}) cannot be empty")));
         }
-        if let Place::Here(files) = &place {
+        if let ContextOrigin::Here(files) = &place {
             let root = Arc::clone(&files.root);
             let rules = rules.clone();
             let is_git = files.origin == Origin::Git;
@@ -94,8 +94,8 @@ impl Context {
         }
         let named = options.contexts.iter().filter_map(|(name, context)| {
             let place = match context {
-                NamedContext::Directory(directory) => Place::Directory(directory.clone()),
-                NamedContext::Remote(url) => Place::Remote(url.clone()),
+                NamedContext::Directory(directory) => ContextOrigin::Directory(directory.clone()),
+                NamedContext::Remote(url) => ContextOrigin::Remote(url.clone()),
                 NamedContext::Image(_) | NamedContext::Built(_) => return None,
             };
             Some((name.clone(), Supply::new(place, None)))

@@ -7,7 +7,7 @@ use crate::fetch;
 use crate::job::{Job, Miss, cancellable};
 use crate::key::{Ancestor, CopyBase, CopyInputs, StepInputs};
 use crate::origin;
-use crate::sources::{Source, digest};
+use crate::sources::{CopySource, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
 use shoal_dockerfile::{Instruction, Keyword, ModeChange, Scope};
@@ -94,7 +94,7 @@ pub(crate) async fn copy(
 async fn copy_base(
     job: &Job<'_>,
     stage: &Stage,
-    sources: &[Source],
+    sources: &[CopySource],
     to: &Arc<Destination>,
 ) -> Result<CopyBase> {
     let root = job.engine.mount_image(&stage.files, None).await?;
@@ -164,7 +164,7 @@ async fn gather(
     instruction: &Instruction,
     scope: &Scope,
     parents: bool,
-) -> Result<(Vec<Source>, Vec<Scratch>)> {
+) -> Result<(Vec<CopySource>, Vec<Scratch>)> {
     let mut sources = Vec::new();
     let mut fetched = Vec::new();
     let mut words = Vec::new();
@@ -213,7 +213,7 @@ async fn gather(
             files = Some(Arc::clone(&root));
             let unpack = switch(instruction, "unpack")?.unwrap_or(is_add);
             let budget = scope.budget.clone();
-            let find = move || Source::matching(&root, &text, parents, unpack, &budget);
+            let find = move || CopySource::matching(&root, &text, parents, unpack, &budget);
             sources.extend(blocking("find the sources", find).await?);
         }
     }
@@ -225,7 +225,7 @@ async fn remote(
     instruction: &Instruction,
     url: &str,
     scratch: &Scratch,
-) -> Result<Source> {
+) -> Result<CopySource> {
     let input = if address::is_git(url) { Input::Git(url) } else { Input::Url(url) };
     permit(job.options.client.as_deref(), input).await?;
     let checksum = instruction.flag("checksum");
@@ -245,7 +245,7 @@ async fn remote(
             return Err(mismatch(&checkout.commit));
         }
         job.options.attest.materials.add_commit(url, &checkout.commit, false);
-        return Ok(Source::new(Arc::new(checkout.root), "/".into(), PathBuf::new()));
+        return Ok(CopySource::new(Arc::new(checkout.root), "/".into(), PathBuf::new()));
     }
     let wanted = checksum
         .map(str::parse::<Digest>)
@@ -259,7 +259,7 @@ async fn remote(
         return Err(mismatch(&found.to_string()));
     }
     job.options.attest.materials.add_download(url, &found, false);
-    Ok(Source {
+    Ok(CopySource {
         unpack: switch(instruction, "unpack")? == Some(true),
         has_lasting_time: true,
         ..lone_file(scratch, &address::file_name(&address::http_url(url)?), 0o600)?
@@ -269,17 +269,21 @@ async fn remote(
 /// The name on the host of a download or here-document. The Dockerfile has no say in it.
 const LONE_FILE: &str = "file";
 
-fn lone_file(scratch: &Scratch, name: &Path, mode: u32) -> Result<Source> {
+fn lone_file(scratch: &Scratch, name: &Path, mode: u32) -> Result<CopySource> {
     let root =
         set_access(&scratch.0.join(LONE_FILE), (0, 0), mode).and_then(|()| Root::open(&scratch.0));
-    Ok(Source::new(Arc::new(root.map_err(failed("open a source"))?), LONE_FILE.into(), name.into()))
+    Ok(CopySource::new(
+        Arc::new(root.map_err(failed("open a source"))?),
+        LONE_FILE.into(),
+        name.into(),
+    ))
 }
 
 impl Destination {
     /// If nothing that the sources bring exists yet, the copy only meets the directories on its way: these are described.
     fn way_if_free(
         &self,
-        sources: &[Source],
+        sources: &[CopySource],
         root: &Root,
         has_times: bool,
     ) -> io::Result<Option<CopyBase>> {
@@ -321,7 +325,7 @@ impl Destination {
         }))
     }
 
-    fn write(&self, source: &Source, root: &Root) -> io::Result<()> {
+    fn write(&self, source: &CopySource, root: &Root) -> io::Result<()> {
         let node = source.node()?;
         if !node.is_dir() && self.excluded.excludes(source.name.as_os_str().as_encoded_bytes())? {
             return Ok(());

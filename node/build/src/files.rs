@@ -146,11 +146,11 @@ impl<'a> Fetcher<'a> {
 
 /// A context. It is fetched when a step first reads it, and from a directory only as far as that step reads.
 pub(crate) struct Supply {
-    from: Place,
+    from: ContextOrigin,
     state: Mutex<Fetched>,
 }
 
-pub(crate) enum Place {
+pub(crate) enum ContextOrigin {
     Here(Files),
     Remote(String),
     Directory(String),
@@ -166,7 +166,7 @@ struct Fetched {
 
 impl Supply {
     /// `rules` take the place of a directory's `.dockerignore`.
-    pub(crate) fn new(from: Place, rules: Option<IgnoreRules>) -> Self {
+    pub(crate) fn new(from: ContextOrigin, rules: Option<IgnoreRules>) -> Self {
         Self { from, state: Mutex::new(Fetched { rules, ..Fetched::default() }) }
     }
 
@@ -178,9 +178,9 @@ impl Supply {
         }
         let fetched;
         let root = Arc::clone(match &self.from {
-            Place::Here(files) => &files.root,
-            Place::Remote(_) => return Ok(IgnoreRules::default()),
-            Place::Directory(name) => {
+            ContextOrigin::Here(files) => &files.root,
+            ContextOrigin::Remote(_) => return Ok(IgnoreRules::default()),
+            ContextOrigin::Directory(name) => {
                 fetched = fetcher.directory(name, &[".dockerignore".to_owned()], &[]).await?;
                 &fetched.root
             }
@@ -193,20 +193,20 @@ impl Supply {
     /// A root with at least the files that `paths` match.
     pub(crate) async fn root(&self, fetcher: Fetcher<'_>, paths: &[String]) -> Result<Arc<Root>> {
         let excluded = match self.from {
-            Place::Directory(_) => self.rules(fetcher).await?.patterns(),
-            Place::Here(_) | Place::Remote(_) => Vec::new(),
+            ContextOrigin::Directory(_) => self.rules(fetcher).await?.patterns(),
+            ContextOrigin::Here(_) | ContextOrigin::Remote(_) => Vec::new(),
         };
         let (mut state, mut paths) = (self.state.lock().await, selection(paths));
         if let Some(files) = state.copies.get(&Vec::new()).or(state.copies.get(&paths)) {
             return Ok(Arc::clone(&files.root));
         }
         let files = match &self.from {
-            Place::Here(files) => return Ok(Arc::clone(&files.root)),
-            Place::Remote(url) => {
+            ContextOrigin::Here(files) => return Ok(Arc::clone(&files.root)),
+            ContextOrigin::Remote(url) => {
                 paths.clear();
                 fetcher.remote(url, "context").await?
             }
-            Place::Directory(name) => fetcher.directory(name, &paths, &excluded).await?,
+            ContextOrigin::Directory(name) => fetcher.directory(name, &paths, &excluded).await?,
         };
         Ok(Arc::clone(&state.copies.entry(paths).or_insert(files).root))
     }

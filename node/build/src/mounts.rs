@@ -7,7 +7,7 @@ use crate::job::Job;
 use crate::key::{in_stack, mount_key};
 use crate::mount_spec::{MountSpec, MountType};
 use crate::options::StepEvent;
-use crate::sources::{Source, digest};
+use crate::sources::{CopySource, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, private_dir, set_access};
 use shoal_engine::HostConfig;
@@ -29,13 +29,13 @@ pub(crate) struct Mount {
 
 pub(crate) enum MountKind {
     /// A copy, so that writes are discarded.
-    Bind(Source),
+    Bind(CopySource),
     Cache {
         /// Names the directory. It covers the content of the seed, so that another seed gives another directory.
         key: Digest,
         exclusive: bool,
         /// The files that a new directory starts with.
-        seed: Option<Source>,
+        seed: Option<CopySource>,
     },
     Tmpfs {
         bytes: u64,
@@ -119,10 +119,10 @@ impl Mount {
 }
 
 /// The files that `from` and `source` name, with their digest. A name alone must never stand for them in a key.
-async fn source(job: &Job<'_>, stage: &Stage, spec: &MountSpec) -> Result<(Source, Digest)> {
+async fn source(job: &Job<'_>, stage: &Stage, spec: &MountSpec) -> Result<(CopySource, Digest)> {
     let from = Some(spec.from.as_str()).filter(|from| !from.is_empty());
     let root = job.files(from, std::slice::from_ref(&spec.source), stage).await?;
-    let source = Source::new(root, normal(Path::new(&spec.source)), "source".into());
+    let source = CopySource::new(root, normal(Path::new(&spec.source)), "source".into());
     let cancel = job.cancel.clone();
     blocking("read the mounted files", move || {
         let content = digest(std::slice::from_ref(&source), &IgnoreRules::default(), &cancel)?;

@@ -17,7 +17,7 @@ const VISIT_STEPS: usize = 16;
 
 /// A file or directory.
 #[derive(Clone)]
-pub(crate) struct Source {
+pub(crate) struct CopySource {
     pub(crate) root: Arc<Root>,
     pub(crate) path: PathBuf,
     /// The source's path below the destination. For a directory, it is only used with `--parents`.
@@ -28,7 +28,7 @@ pub(crate) struct Source {
     pub(crate) has_lasting_time: bool,
 }
 
-impl Source {
+impl CopySource {
     pub(crate) fn new(root: Arc<Root>, path: PathBuf, name: PathBuf) -> Self {
         Self { root, path, name, unpack: false, has_lasting_time: false }
     }
@@ -116,7 +116,7 @@ impl Source {
 
 /// Covers names, content, owners, modes and attributes, but only lasting times.
 pub(crate) fn digest(
-    sources: &[Source],
+    sources: &[CopySource],
     excluded: &IgnoreRules,
     cancel: &CancellationToken,
 ) -> io::Result<Digest> {

@@ -4,8 +4,8 @@ use crate::config::{HistoryLine, NewConfig, sorted_json};
 use crate::content::ContentError;
 use crate::feed::feed_archive;
 use crate::image::{Image, Layer, machine_of};
-use crate::index::{ImageRecord, Index, Standing};
-use crate::layer::{LayerError, LayerJob, Source, stage_layer};
+use crate::index::{ImageRecord, Index, KeepReason};
+use crate::layer::{LayerError, LayerInput, LayerJob, stage_layer};
 use crate::machine::machine_platform;
 use crate::manifest::{ManifestError, ParsedConfig, RootFs, descriptor, synthesise};
 use crate::snapshot::{chain_ids, rechain};
@@ -133,7 +133,8 @@ fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease,
     }
     rechain(&mut layers);
     let _below = inner.hold(layer_names(&layers));
-    let top = layer.map(|tar| add_layer(inner, Source::Stream(tar), &mut layers)).transpose()?;
+    let top =
+        layer.map(|tar| add_layer(inner, LayerInput::Stream(tar), &mut layers)).transpose()?;
     if let Some(None) = top
         && let Some(line) =
             config.get_mut("history").and_then(|lines| lines.as_array_mut()?.last_mut())
@@ -167,15 +168,15 @@ fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease,
 impl Role {
     pub(crate) fn assign(self, index: &mut Index, id: &Digest, is_new: bool) {
         match self {
-            Self::Step if is_new => index.notes_mut(id).standing = Standing::Step,
+            Self::Step if is_new => index.notes_mut(id).standing = KeepReason::Step,
             Self::Step => {}
             Self::Listed { names, parent } => {
                 // Only an image that already existed can be a parent, so the parents never form a circle.
                 if is_new {
                     index.notes_mut(id).parent =
-                        parent.filter(|parent| *index.standing(parent) == Standing::Listed);
+                        parent.filter(|parent| *index.standing(parent) == KeepReason::Listed);
                 }
-                index.notes_mut(id).standing = Standing::Listed;
+                index.notes_mut(id).standing = KeepReason::Listed;
                 names.into_iter().for_each(|name| index.tag(id, name));
             }
         }
@@ -185,7 +186,7 @@ impl Role {
 /// `None`: the layer is empty and was left out.
 fn add_layer(
     inner: &Arc<Inner>,
-    source: Source,
+    source: LayerInput,
     layers: &mut Vec<Layer>,
 ) -> Result<Option<Hold>, CreateError> {
     let job = LayerJob {

@@ -3,7 +3,7 @@
 use crate::content::{ContentError, remove_tree};
 use crate::image::Layer;
 use crate::layer::{
-    DOWNLOAD_CHUNKS_MAX, LayerError, LayerJob, SnapshotInfo, Source, StagedLayer, stage_layer,
+    DOWNLOAD_CHUNKS_MAX, LayerError, LayerInput, LayerJob, SnapshotInfo, StagedLayer, stage_layer,
 };
 use crate::progress::{LayerState, ProgressSink};
 use crate::registry::{Registry, RegistryError};
@@ -185,7 +185,7 @@ impl ImageStore {
         let total = layer.blob_bytes;
         let counts =
             progress.counter(&layer.blob, move |current| LayerState::Extracting { current, total });
-        let (job, _cancel) = self.job(layer, Source::File(file), Box::new(counts));
+        let (job, _cancel) = self.job(layer, LayerInput::File(file), Box::new(counts));
         let content = Arc::clone(&self.inner.content);
         shoal_spawn::spawn_blocking(move || stage_layer(&content, job))
             .await
@@ -202,7 +202,7 @@ impl ImageStore {
         let total = layer.blob_bytes;
         let counts = progress
             .counter(&layer.blob, move |current| LayerState::Downloading { current, total });
-        let (mut job, _cancel) = self.job(layer, Source::Stream(receiver), Box::new(counts));
+        let (mut job, _cancel) = self.job(layer, LayerInput::Stream(receiver), Box::new(counts));
         job.keep = true;
         let content = Arc::clone(&self.inner.content);
         let staging = shoal_spawn::spawn_blocking(move || stage_layer(&content, job));
@@ -224,7 +224,7 @@ impl ImageStore {
     pub(crate) fn job(
         &self,
         layer: &Layer,
-        source: Source,
+        source: LayerInput,
         on_bytes: Box<dyn FnMut(u64) + Send>,
     ) -> (LayerJob, CancelOnDrop) {
         let cancelled = Arc::new(AtomicBool::new(false));

@@ -76,7 +76,7 @@ pub(crate) struct Notes {
     pub(crate) shared: Shared,
     pub(crate) parent: Option<Digest>,
     pub(crate) tagged: Option<shoal_model::Timestamp>,
-    pub(crate) standing: Standing,
+    pub(crate) standing: KeepReason,
     pub(crate) origin: Option<Origin>,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Packed {
 
 /// Why an image is kept. Only listed images have names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum KeepReason {
     #[default]
     Listed,
     /// The result of a build step.
@@ -135,8 +135,8 @@ impl Index {
         (origin.manifest == self.images.get(id)?.manifest).then_some(origin)
     }
 
-    pub(crate) fn standing(&self, id: &Digest) -> &Standing {
-        self.notes.get(id).map_or(&Standing::Listed, |notes| &notes.standing)
+    pub(crate) fn standing(&self, id: &Digest) -> &KeepReason {
+        self.notes.get(id).map_or(&KeepReason::Listed, |notes| &notes.standing)
     }
 
     pub(crate) fn notes_mut(&mut self, id: &Digest) -> &mut Notes {
@@ -153,7 +153,7 @@ impl Index {
     /// The listed image with this manifest or index, whatever its names are.
     pub(crate) fn pinned(&self, digest: &Digest) -> Option<&Digest> {
         let mut listed =
-            self.images.iter().filter(|(id, _)| *self.standing(id) == Standing::Listed);
+            self.images.iter().filter(|(id, _)| *self.standing(id) == KeepReason::Listed);
         let found = listed.find(|(id, record)| {
             record.manifest == *digest
                 || self.indexes(id).any(|index| index == digest)
@@ -166,7 +166,7 @@ impl Index {
     pub(crate) fn tag(&mut self, id: &Digest, name: Reference) {
         self.move_name(name, id, true);
         let notes = self.notes_mut(id);
-        notes.standing = Standing::Listed;
+        notes.standing = KeepReason::Listed;
         notes.shared.borrowed = false;
         notes.tagged = Some(std::time::SystemTime::now().into());
     }

@@ -69,7 +69,7 @@ pub enum LayerError {
 }
 
 /// Where a layer's bytes come from.
-pub(crate) enum Source {
+pub(crate) enum LayerInput {
     /// A download; the channel closes at its end, with an error in it if the download failed.
     Stream(mpsc::Receiver<Result<Bytes, io::Error>>),
     /// A file on this machine.
@@ -78,7 +78,7 @@ pub(crate) enum Source {
 
 /// The work to do for a layer.
 pub(crate) struct LayerJob {
-    pub(crate) source: Source,
+    pub(crate) source: LayerInput,
     /// The digest of the bytes, if known beforehand.
     pub(crate) blob: Option<Digest>,
     /// How many bytes there are, if known beforehand.
@@ -236,7 +236,7 @@ fn drain(source: &mut impl BufRead) -> io::Result<()> {
 
 /// The compressed bytes on their way in: hashed, counted and stored as they pass.
 struct Intake {
-    source: Source,
+    source: LayerInput,
     chunk: Bytes,
     file_buffer: Vec<u8>,
     stage: Option<BlobStage>,
@@ -250,7 +250,7 @@ struct Intake {
 
 impl Intake {
     fn new(
-        source: Source,
+        source: LayerInput,
         stage: Option<BlobStage>,
         algorithm: Algorithm,
         cancelled: Arc<AtomicBool>,
@@ -275,14 +275,14 @@ impl Intake {
             return Err(LayerError::Cancelled);
         }
         let chunk = match &mut self.source {
-            Source::Stream(receiver) => match receiver.blocking_recv() {
+            LayerInput::Stream(receiver) => match receiver.blocking_recv() {
                 Some(chunk) => chunk.map_err(LayerError::Read)?,
                 None if self.cancelled.load(Ordering::Relaxed) => {
                     return Err(LayerError::Cancelled);
                 }
                 None => Bytes::new(),
             },
-            Source::File(file) => {
+            LayerInput::File(file) => {
                 let count = file.read(&mut self.file_buffer).map_err(LayerError::Read)?;
                 Bytes::copy_from_slice(&self.file_buffer[..count])
             }

@@ -7,7 +7,7 @@ use crate::attestation::restate;
 use crate::compress::{Codec, compress};
 use crate::content::{ContentError, StagedBlob};
 use crate::image::Image;
-use crate::index::{Packed, Standing};
+use crate::index::{KeepReason, Packed};
 use crate::manifest::DOCKER_MANIFEST;
 use crate::progress::{LayerState, ProgressSink};
 use crate::registry::{Outgoing, Registry, RegistryAuth, RegistryError};
@@ -116,7 +116,7 @@ impl ImageStore {
         }
         let change = move || {
             inner.change(|index| {
-                if index.images.contains_key(&id) && *index.standing(&id) == Standing::Listed {
+                if index.images.contains_key(&id) && *index.standing(&id) == KeepReason::Listed {
                     index.digests.insert(name, id);
                 }
                 Ok(())

@@ -2,7 +2,7 @@
 
 use crate::content::ContentError;
 use crate::image::Removed;
-use crate::index::{Index, Standing};
+use crate::index::{Index, KeepReason};
 use crate::store::{ImageLease, ImageStore, Inner, ResolveError};
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
@@ -61,12 +61,12 @@ impl ImageStore {
 
     /// Removes the results of build steps that are neither in `keep` nor in use.
     pub async fn remove_steps(&self, keep: BTreeSet<Digest>) -> Result<Vec<Removed>, RemoveError> {
-        self.sweep(move |id, standing| *standing == Standing::Step && !keep.contains(id)).await
+        self.sweep(move |id, standing| *standing == KeepReason::Step && !keep.contains(id)).await
     }
 
     /// Removes retired images whose last container went in a crash. All containers must have their leases.
     pub async fn remove_retired(&self) -> Result<Vec<Removed>, RemoveError> {
-        self.sweep(|_, standing| matches!(standing, Standing::Retired(_))).await
+        self.sweep(|_, standing| matches!(standing, KeepReason::Retired(_))).await
     }
 
     /// Removes the layers and blobs that no image needs; a pull that runs keeps what it has.
@@ -77,7 +77,7 @@ impl ImageStore {
 
     async fn sweep(
         &self,
-        unwanted: impl Fn(&Digest, &Standing) -> bool + Send + 'static,
+        unwanted: impl Fn(&Digest, &KeepReason) -> bool + Send + 'static,
     ) -> Result<Vec<Removed>, RemoveError> {
         if !self.inner.index().notes.iter().any(|(id, notes)| unwanted(id, &notes.standing)) {
             return Ok(Vec::new());
@@ -112,7 +112,7 @@ impl ImageStore {
 impl ImageLease {
     /// Ends the lease because its holder is gone for good. A retired image goes with its last holder.
     pub async fn release(self) {
-        if !matches!(self.inner.index().standing(&self.image), Standing::Retired(_)) {
+        if !matches!(self.inner.index().standing(&self.image), KeepReason::Retired(_)) {
             return;
         }
         let store = ImageStore { inner: Arc::clone(&self.inner) };
@@ -120,7 +120,7 @@ impl ImageLease {
         let holder = self.holder.clone();
         drop(self);
         let edit: Edit = Box::new(move |remover| {
-            if let Standing::Retired(holders) = &mut remover.index.notes_mut(&id).standing {
+            if let KeepReason::Retired(holders) = &mut remover.index.notes_mut(&id).standing {
                 holders.retain(|other| *other != holder);
                 if holders.is_empty() {
                     remover.forget_if_unused(&id);
@@ -144,7 +144,7 @@ struct Remover<'a> {
 impl Remover<'_> {
     fn remove(&mut self, text: &str, how: &Removal) -> Result<(), RemoveError> {
         let (id, name) = self.inner.find(text)?;
-        if matches!(self.index.standing(&id), Standing::Retired(_)) {
+        if matches!(self.index.standing(&id), KeepReason::Retired(_)) {
             return Err(ResolveError::NotFound { name: text.to_owned() }.into());
         }
         let needed = how.needed.iter();
@@ -186,7 +186,7 @@ impl Remover<'_> {
         let mut next = Some(id);
         while let Some(id) = next {
             let notes = self.index.notes_mut(&id);
-            notes.standing = Standing::Retired(self.inner.holders(&id));
+            notes.standing = KeepReason::Retired(self.inner.holders(&id));
             let parent = notes.parent.take().filter(|_| !how.keep_parents);
             self.forget_if_unused(&id);
             self.removed.push(Removed::Deleted(id));

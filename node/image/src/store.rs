@@ -2,7 +2,7 @@
 
 use crate::content::{Content, ContentError, TmpPath};
 use crate::image::{Image, Layer, RootfsLayers};
-use crate::index::{ImageRecord, Index, IndexError, Origin, Standing};
+use crate::index::{ImageRecord, Index, IndexError, KeepReason, Origin};
 use crate::layer::LayerError;
 use crate::manifest::ParsedConfig;
 use crate::rebuild;
@@ -231,7 +231,7 @@ impl ImageStore {
         index
             .images
             .keys()
-            .filter(|id| *index.standing(id) == Standing::Listed)
+            .filter(|id| *index.standing(id) == KeepReason::Listed)
             .filter_map(|id| self.inner.image(id))
             .collect()
     }
@@ -434,7 +434,7 @@ impl Inner {
                     .extend(std::mem::take(&mut shared.indexes).into_iter().chain([old.manifest]));
             }
             let notes = index.notes_mut(id);
-            notes.standing = Standing::Listed;
+            notes.standing = KeepReason::Listed;
             if let Some(mut origin) = origin {
                 let before = notes.origin.take().filter(|before| before.top == origin.top);
                 origin.kept.extend(before.into_iter().flat_map(|before| before.kept));
@@ -492,7 +492,7 @@ impl Inner {
             json: Arc::clone(&parsed.json),
             parent: index.notes.get(id).and_then(|notes| notes.parent.clone()),
             tagged: index.notes.get(id).and_then(|notes| notes.tagged),
-            retired: matches!(index.standing(id), Standing::Retired(_)),
+            retired: matches!(index.standing(id), KeepReason::Retired(_)),
         })
     }
 

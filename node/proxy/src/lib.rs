@@ -86,7 +86,7 @@ mod vitals;
 
 pub use limits::Limits;
 
-use limits::Places;
+use limits::Permits;
 use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::TaskId;
@@ -132,8 +132,8 @@ impl Proxy {
     pub fn new(limits: Limits, log: Option<SyncSender<String>>) -> Self {
         let shared = Shared {
             table: Default::default(),
-            connections: Places::new(limits.connections, limits.connections),
-            requests: Places::new(limits.requests, limits.requests_per_address),
+            connections: Permits::new(limits.connections, limits.connections),
+            requests: Permits::new(limits.requests, limits.requests_per_address),
             checker: Default::default(),
             buckets: Default::default(),
             is_stopping: Default::default(),

@@ -60,25 +60,25 @@ const MODEST: usize = 32;
 /// A /48 of IPv6 may have as much as so many addresses, up to a quarter of all.
 const ADDRESSES_PER_SITE: usize = 4;
 
-/// A limit on connections or requests, counted in places. The second half of the places is reserved for addresses that
+/// A limit on connections or requests, counted in permits. The second half of the permits is reserved for addresses that
 /// hold few, so that a few greedy clients can't shut others out.
-pub(crate) struct Places {
+pub(crate) struct Permits {
     total: usize,
     each: usize,
     taken: Mutex<(usize, HashMap<IpNet, usize>)>,
 }
 
-/// Is given back when it is dropped.
-pub(crate) struct Place(Arc<Places>, Option<IpAddr>);
+/// Admits one connection or request. It is given back when it is dropped.
+pub(crate) struct Permit(Arc<Permits>, Option<IpAddr>);
 
-impl Places {
+impl Permits {
     /// An address gets `each`, but at most an eighth.
     pub(crate) fn new(total: usize, each: usize) -> Arc<Self> {
         Arc::new(Self { total, each: each.min(total / 8), taken: Mutex::default() })
     }
 
     /// A trusted proxy speaks for many, and gives no `address`.
-    pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Place> {
+    pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Permit> {
         let (all, counts) = &mut *self.taken.lock();
         let each = if *all < self.total / 2 { self.each } else { MODEST.min(self.each) };
         let shares = [each, (each * ADDRESSES_PER_SITE).min(self.total / 4)];
@@ -89,7 +89,7 @@ impl Places {
         }
         owners(address).for_each(|owner| *counts.entry(owner).or_default() += 1);
         *all += 1;
-        Some(Place(Arc::clone(self), address))
+        Some(Permit(Arc::clone(self), address))
     }
 }
 
@@ -105,14 +105,14 @@ fn owners(address: Option<IpAddr>) -> impl Iterator<Item = IpNet> {
     address.map(customer).into_iter().chain(site)
 }
 
-impl Place {
+impl Permit {
     /// For whom it is counted.
     pub(crate) fn address(&self) -> Option<IpAddr> {
         self.1
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         let (all, counts) = &mut *self.0.taken.lock();
         *all -= 1;
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn greedy_addresses_leave_room_for_others() {
-        let places = Places::new(1000, 1000);
+        let permits = Permits::new(1000, 1000);
         let mut held = Vec::new();
         for (address, expected) in [
             ("2001:db8::1", 125),
@@ -146,10 +146,10 @@ mod tests {
             ("a trusted proxy", 468),
         ] {
             let before = held.len();
-            held.extend(std::iter::from_fn(|| places.take(address.parse().ok())));
+            held.extend(std::iter::from_fn(|| permits.take(address.parse().ok())));
             assert_eq!(held.len() - before, expected, "{address}");
         }
         drop(held);
-        assert_eq!(*places.taken.lock(), (0, HashMap::new()));
+        assert_eq!(*permits.taken.lock(), (0, HashMap::new()));
     }
 }

@@ -5,7 +5,7 @@ use crate::client_body::ClientBody;
 use crate::client_stream::ClientStream;
 use crate::headers::{Peer, is_in};
 use crate::http1_stream::Http1Stream;
-use crate::limits::Place;
+use crate::limits::Permit;
 use crate::link::{BUFFER_BYTES, HEADERS_MAX, Spawner};
 use crate::login::Login;
 use crate::reply::Ticket;
@@ -58,11 +58,11 @@ pub(crate) async fn accept(
         let address = from.ip().to_canonical();
         let table = shared.table();
         let is_trusted = is_in(&table.settings.trusted_proxies, address);
-        if let Some(place) = shared.connections.take((!is_trusted).then_some(address)) {
+        if let Some(permit) = shared.connections.take((!is_trusted).then_some(address)) {
             let arrival = Arrival {
                 shared: Arc::clone(&shared),
                 address,
-                place,
+                permit,
                 is_only_for_checks: false,
                 has_preamble: is_trusted && table.settings.proxy_protocol,
                 is_stopping: is_stopping.clone(),
@@ -80,7 +80,7 @@ async fn stopping(is_stopping: &mut watch::Receiver<bool>) {
 struct Arrival {
     shared: Arc<Shared>,
     address: IpAddr,
-    place: Place,
+    permit: Permit,
     has_preamble: bool,
     is_only_for_checks: bool,
     is_stopping: watch::Receiver<bool>,
@@ -100,13 +100,13 @@ impl Arrival {
             return;
         };
         self.shared.arrivals[usize::from(is_tls)].fetch_add(is_visitor.into(), Relaxed);
-        let Self { shared, address, place, is_stopping, activity, is_only_for_checks, .. } = self;
+        let Self { shared, address, permit, is_stopping, activity, is_only_for_checks, .. } = self;
         let connection = Arc::new(Connection {
             shared,
             peer: Peer::new(address, is_tls),
             activity,
             is_stopping,
-            place,
+            permit,
             login: Login::default(),
             is_only_for_checks,
         });
@@ -129,7 +129,7 @@ impl Arrival {
         if self.has_preamble && !self.is_only_for_checks {
             self.address = preamble::read(&mut stream, self.address).await?.to_canonical();
             if !is_in(&self.shared.table().settings.trusted_proxies, self.address) {
-                self.place = self.shared.connections.take(Some(self.address))?;
+                self.permit = self.shared.connections.take(Some(self.address))?;
             }
         }
         let Some(tls) = tls else {
@@ -173,9 +173,9 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         let knows_chunks = request.version() != Version::HTTP_10;
         let request = request.map(|body| ClientBody::new(body, is_http2, &connection.activity));
         // It is taken before any work, since even a redirect holds memory until the client has read it.
-        let place = connection.shared.requests.take(connection.place.address());
+        let permit = connection.shared.requests.take(connection.permit.address());
         let open = connection.activity.begin();
-        let ticket = Ticket { open, place, entry: None, cookies: Vec::new(), is_admitted: false };
+        let ticket = Ticket { open, permit, entry: None, cookies: Vec::new(), is_admitted: false };
         let without_chunks = (!knows_chunks).then(|| Arc::clone(&connection.activity));
         Box::pin(async move {
             let response = request::handle(connection, request, ticket).await;

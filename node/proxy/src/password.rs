@@ -1,6 +1,6 @@
 //! Basic authentication against the lines of `htpasswd`: bcrypt, `$apr1$` and `{SHA}`.
 
-use crate::limits::{Places, customer};
+use crate::limits::{Permits, customer};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
@@ -18,20 +18,20 @@ use tokio::sync::Semaphore;
 const CREDENTIALS_BYTES_MAX: usize = 1024;
 /// A check at this cost takes a second or two, and each step doubles it.
 const BCRYPT_COST_MAX: u32 = 14;
-const QUEUE_PLACES: usize = 1024;
+const QUEUE_PERMITS: usize = 1024;
 const REQUESTS_PER_GATE_MAX: usize = 128;
 
 /// Hashes are slow on purpose. They are computed one at a time, so guessing takes at most one core.
 pub(crate) struct Checker {
     /// The requests of an address pass its gate one by one, so it has at most one place in the queue.
     gates: Mutex<HashMap<IpNet, Weak<Semaphore>>>,
-    queue: Arc<Places>,
+    queue: Arc<Permits>,
     turn: Arc<Semaphore>,
 }
 
 impl Default for Checker {
     fn default() -> Self {
-        let queue = Places::new(QUEUE_PLACES, QUEUE_PLACES);
+        let queue = Permits::new(QUEUE_PERMITS, QUEUE_PERMITS);
         Self { gates: Mutex::default(), queue, turn: Arc::new(Semaphore::new(1)) }
     }
 }
@@ -97,7 +97,7 @@ impl Users {
         // the cache without ever waiting for a hash.
         let gate = checker.gate(client).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
         let passage = gate.acquire_owned().await;
-        let place = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let permit = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
         let known = user.map(|user| Arc::clone(&user.known));
         if known.as_ref().is_some_and(|known| {
             known.lock().as_ref().is_some_and(|known| known.ct_eq(&proof).into())
@@ -108,7 +108,7 @@ impl Users {
         // The check goes on in a task that holds the client's gate, even if the client leaves. A client could otherwise
         // hang up at once, because the lack of a quick answer already shows that its guess is not cached.
         let checking = shoal_spawn::spawn(async move {
-            let _held = (place, passage, turn.acquire_owned().await);
+            let _held = (permit, passage, turn.acquire_owned().await);
             let checked = shoal_spawn::spawn_blocking(move || verify(&password, &hash)).await;
             let known = known.filter(|_| matches!(checked, Ok(true)));
             known.map(|known| *known.lock() = Some(proof)).is_some()
@@ -224,7 +224,7 @@ mod tests {
         assert!(at_once(&right, 2).is_pending(), "the guess that was given up still counts");
         assert_eq!(at_once(&right, 1), Poll::Ready(Ok("b".to_owned())));
         let full: Vec<_> = std::iter::from_fn(|| checker.queue.take(None)).collect();
-        assert_eq!(full.len(), QUEUE_PLACES - 1);
+        assert_eq!(full.len(), QUEUE_PERMITS - 1);
         for header in [&right, &wrong] {
             assert_eq!(at_once(header, 3), Poll::Ready(Err(StatusCode::TOO_MANY_REQUESTS)));
         }

@@ -3,7 +3,7 @@
 use crate::access_log::Entry;
 use crate::activity::Open;
 use crate::headers;
-use crate::limits::Place;
+use crate::limits::Permit;
 use crate::link::BUFFER_BYTES;
 use crate::task::Lease;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub(crate) enum Content {
 pub(crate) struct Ticket {
     pub(crate) open: Open,
     /// A request that finds none is refused.
-    pub(crate) place: Option<Place>,
+    pub(crate) permit: Option<Permit>,
     pub(crate) entry: Option<Box<Entry>>,
     /// What forward authentication has set when it admitted the request.
     pub(crate) cookies: Vec<HeaderValue>,

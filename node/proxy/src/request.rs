@@ -119,7 +119,7 @@ fn direct(
     let table = shared.table();
     let log = shared.log.as_ref().filter(|_| table.settings.access_log);
     ticket.entry = log.map(|log| Entry::new(request, peer.address, log));
-    if ticket.place.is_none() {
+    if ticket.permit.is_none() {
         return Err(StatusCode::TOO_MANY_REQUESTS);
     }
     if let Some(status) = answer_without_route(request) {
@@ -248,7 +248,7 @@ impl Passage<'_> {
             origin: Some(self.origin),
             sticky: sticky.as_deref(),
             // A trusted proxy sends the requests of many clients over one connection.
-            login: self.connection.place.address().map(|_| &self.connection.login),
+            login: self.connection.permit.address().map(|_| &self.connection.login),
             limits: &shared.limits,
             tally: Some(self.tally),
         };
@@ -296,10 +296,10 @@ impl Passage<'_> {
         }
         // Behind a trusted proxy, the real client is known only now. The request is counted against that client's limit
         // instead.
-        if self.connection.place.address() != Some(self.client.address) {
-            ticket.place = None;
-            let place = shared.requests.take(Some(self.client.address));
-            ticket.place = Some(place.ok_or(StatusCode::TOO_MANY_REQUESTS)?);
+        if self.connection.permit.address() != Some(self.client.address) {
+            ticket.permit = None;
+            let permit = shared.requests.take(Some(self.client.address));
+            ticket.permit = Some(permit.ok_or(StatusCode::TOO_MANY_REQUESTS)?);
         }
         headers::remove_aliases(&mut head.headers, &self.route.login_headers);
         if self.route.options.is_broken {

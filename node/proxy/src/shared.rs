@@ -3,7 +3,7 @@
 use crate::activity::Activity;
 use crate::balancer::Balancer;
 use crate::headers::Peer;
-use crate::limits::{Limits, Place, Places};
+use crate::limits::{Limits, Permit, Permits};
 use crate::login::Login;
 use crate::password::Checker;
 use crate::rate_limit::Buckets;
@@ -17,8 +17,8 @@ use tokio::sync::watch;
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) table: RwLock<Arc<Table>>,
-    pub(crate) connections: Arc<Places>,
-    pub(crate) requests: Arc<Places>,
+    pub(crate) connections: Arc<Permits>,
+    pub(crate) requests: Arc<Permits>,
     pub(crate) checker: Checker,
     pub(crate) buckets: Buckets,
     /// See [`shoal_model::ingress::ProxyHealth::arrivals`].
@@ -41,7 +41,7 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     pub(crate) activity: Arc<Activity>,
     pub(crate) is_stopping: watch::Receiver<bool>,
-    pub(crate) place: Place,
+    pub(crate) permit: Permit,
     pub(crate) login: Login,
     /// A load balancer has opened it without the PROXY protocol that it must speak. It may only check this node.
     pub(crate) is_only_for_checks: bool,

@@ -22,7 +22,7 @@ pub(crate) struct LogReader {
     grep: Option<Grep>,
 }
 
-enum Source {
+enum TaskLog {
     Container(String, TaskId),
     Removed(KeptLog),
 }
@@ -43,7 +43,7 @@ impl LogReader {
     /// The logs of a task's containers, one after the other. Only the last container can still be running.
     pub(crate) fn in_turn(&self, containers: Vec<String>, task_id: TaskId) -> Lines {
         let reader = self.clone();
-        let read = move |id| reader.clone().read(Source::Container(id, task_id));
+        let read = move |id| reader.clone().read(TaskLog::Container(id, task_id));
         stream::iter(containers).then(read).flatten().boxed()
     }
 
@@ -60,7 +60,7 @@ impl LogReader {
         let mut slots = BTreeMap::<_, Vec<_>>::new();
         for log in listed.unwrap_or_default() {
             if services.contains(&log.service_id) && Some(log.removed) >= self.options.since {
-                slots.entry((log.service_id, log.slot)).or_default().push(Source::Removed(log));
+                slots.entry((log.service_id, log.slot)).or_default().push(TaskLog::Removed(log));
             }
         }
         let read = |sources| stream::once(self.clone().together(sources)).flatten().boxed();
@@ -72,14 +72,14 @@ impl LogReader {
         self.grep.is_some() || self.options.until.is_some()
     }
 
-    async fn read(self, source: Source) -> Lines {
+    async fn read(self, source: TaskLog) -> Lines {
         match self.options.tail {
             Some(count @ 1..) if self.drops_last_lines() => self.last(&source, count).await.1,
             _ => self.open(&source, self.options.clone()).await,
         }
     }
 
-    async fn together(self, mut sources: Vec<Source>) -> Lines {
+    async fn together(self, mut sources: Vec<TaskLog>) -> Lines {
         let Some(mut missing) = self.options.tail else {
             return stream::iter(sources).then(move |it| self.clone().read(it)).flatten().boxed();
         };
@@ -95,7 +95,7 @@ impl LogReader {
     }
 
     /// The last `count` lines that match, and how many there are. The log is read twice, so that no line is held.
-    async fn last(&self, source: &Source, count: usize) -> (usize, Lines) {
+    async fn last(&self, source: &TaskLog, count: usize) -> (usize, Lines) {
         let tail = (!self.drops_last_lines()).then_some(count);
         let options = LogOptions { tail, ..self.options.clone() };
         let mut lines = self.open(source, LogOptions { follow: false, ..options.clone() }).await;
@@ -111,12 +111,12 @@ impl LogReader {
         (places.len(), lines.skip(skipped).boxed())
     }
 
-    async fn open(&self, source: &Source, options: LogOptions) -> Lines {
+    async fn open(&self, source: &TaskLog, options: LogOptions) -> Lines {
         let (log, task_id, removed_from) = match source {
-            Source::Container(id, task_id) => {
+            TaskLog::Container(id, task_id) => {
                 (self.engine.open_log(id, options).await, *task_id, None)
             }
-            Source::Removed(kept) => {
+            TaskLog::Removed(kept) => {
                 let log = Log::of_removed(kept.container_id, &kept.path(), &options);
                 (log, kept.task_id, Some((kept.service_id, kept.slot)))
             }

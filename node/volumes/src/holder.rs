@@ -13,7 +13,7 @@ use shoal_model::OperationId;
 use shoal_model::error::{ReportedError, chain};
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder};
 use shoal_model::volume::found::LocalData;
-use shoal_model::volume::{Layout, Source, Step};
+use shoal_model::volume::{DataSource, Layout, Step};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ async fn try_activate(context: &Context) -> Result<()> {
     let volume = context.volume();
     if let Some(operation) =
         volume.status.operation.filter(|operation| operation.step == Step::Activating)
-        && let Source::Local(LocalData::Volume(from)) = operation.source
+        && let DataSource::Local(LocalData::Volume(from)) = operation.source
     {
         return Ok(context.engine.volume_adopt(&from, &volume.name, context.stamp).await?);
     }
@@ -161,8 +161,8 @@ async fn go_without_data(context: &Context) {
     let missing = || Err(VolumeError::missing(&volume.name));
     let done = match (operation.source, operation.step) {
         (_, Step::Activating) => missing(),
-        (Source::Holder, step) if is_new => stage_empty(context, operation.id, step).await,
-        (Source::Holder, _) => missing(),
+        (DataSource::Holder, step) if is_new => stage_empty(context, operation.id, step).await,
+        (DataSource::Holder, _) => missing(),
         _ => Ok(()),
     };
     if let Err(err) = done {

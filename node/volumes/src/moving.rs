@@ -21,7 +21,7 @@ use shoal_engine::{Gate, LocalVolume, StagedVolume};
 use shoal_model::error::{ReportedError, chain, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Progress, VolumeOrder};
-use shoal_model::volume::{Layout, Source, Step};
+use shoal_model::volume::{DataSource, Layout, Step};
 use shoal_model::{NodeId, OperationId};
 use shoal_spawn::blocking;
 use shoal_transport::{RpcStream, StreamError};
@@ -83,7 +83,7 @@ impl Offer {
 /// The operation that takes the holder's data, and its target.
 fn wanted(order: &VolumeOrder) -> Option<(OperationId, NodeId)> {
     let operation = order.volume.status.operation.as_ref()?;
-    (operation.source == Source::Holder && operation.step != Step::Activating)
+    (operation.source == DataSource::Holder && operation.step != Step::Activating)
         .then_some((operation.id, operation.target))
 }
 

@@ -7,7 +7,7 @@ use shoal_engine::{Gate, Stamp};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::VolumeOrder;
 use shoal_model::volume::status::FormerData;
-use shoal_model::volume::{Fate, Operation, Source, Step};
+use shoal_model::volume::{DataSource, Fate, Operation, Step};
 use shoal_model::{NodeId, OperationId, Volume};
 use std::collections::BTreeSet;
 
@@ -70,9 +70,11 @@ pub fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
 pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
     let source = staging(order, own).map(|operation| &operation.source);
     if method == Method::VolumeFiles {
-        source == Some(&Source::Holder)
+        source == Some(&DataSource::Holder)
     } else {
-        has_copy(order, own) && source != Some(&Source::Copy) && order.volume.status.doubt.is_none()
+        has_copy(order, own)
+            && source != Some(&DataSource::Copy)
+            && order.volume.status.doubt.is_none()
     }
 }
 

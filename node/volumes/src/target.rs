@@ -5,12 +5,12 @@ use crate::error::{Result, VolumeError};
 use crate::jobs::Retries;
 use crate::{adoption, copies, restore};
 use shoal_model::OperationId;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::found::LocalData;
 
 /// Stages and seals the data, and reports how that went.
-pub(crate) async fn stage(context: &Context, operation: OperationId, source: Source) {
+pub(crate) async fn stage(context: &Context, operation: OperationId, source: DataSource) {
     let mut retries = Retries::default();
     loop {
         match attempt(context, operation, &source).await {
@@ -21,7 +21,7 @@ pub(crate) async fn stage(context: &Context, operation: OperationId, source: Sou
     }
 }
 
-async fn attempt(context: &Context, operation: OperationId, source: &Source) -> Result<()> {
+async fn attempt(context: &Context, operation: OperationId, source: &DataSource) -> Result<()> {
     context.refuse_other_containers()?;
     context.unstage_rivals(operation).await?;
     let engine = &context.engine;
@@ -31,20 +31,20 @@ async fn attempt(context: &Context, operation: OperationId, source: &Source) -> 
     }
     engine.volume_unstage(operation).await?;
     match source {
-        Source::Copy => copies::promote(context, operation).await?,
-        Source::Backup { repository, choice } => {
+        DataSource::Copy => copies::promote(context, operation).await?,
+        DataSource::Backup { repository, choice } => {
             context.until(|order| order.restore_credentials.is_some()).await;
             let staged = context.stage(operation).await?;
             restore::stage(context, repository, choice, &staged.data).await?;
         }
-        Source::Empty => drop(context.stage(operation).await?),
-        Source::Local(LocalData::Volume(name)) => {
+        DataSource::Empty => drop(context.stage(operation).await?),
+        DataSource::Local(LocalData::Volume(name)) => {
             return adoption::check_volume(context, name).await;
         }
-        Source::Local(LocalData::Folder(path)) => {
+        DataSource::Local(LocalData::Folder(path)) => {
             adoption::copy_folder(context, operation, path.as_ref()).await?
         }
-        Source::Holder => {
+        DataSource::Holder => {
             return Err(VolumeError::Failed("only the holder has the data".to_owned()));
         }
     }

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::volume::feed::VolumeOrder;
 use shoal_transport::RpcStream;
 use tokio::sync::{Mutex, mpsc};
@@ -42,7 +42,7 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     let staged = |order: &VolumeOrder| {
         // A holder that converts its own data needs no stream.
         let operation = staging(order, own)
-            .filter(|operation| !is_holder || operation.source != Source::Holder);
+            .filter(|operation| !is_holder || operation.source != DataSource::Holder);
         operation.map(|operation| (operation.id, operation.source.clone()))
     };
     let copied = |order: &VolumeOrder| Some(has_copy(order, own));
@@ -70,8 +70,8 @@ async fn keep_copy(context: &Context, has_copy: bool) {
     }
 }
 
-async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source: Source) {
-    if source == Source::Holder {
+async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source: DataSource) {
+    if source == DataSource::Holder {
         moving::receive(context, operation, &mut *inbox.files.lock().await).await;
     } else {
         target::stage(context, operation, source).await;

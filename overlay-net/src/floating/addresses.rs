@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags};
-use shoal_model::floating::{Mac, Place};
+use shoal_model::floating::{AddressBinding, Mac};
 use std::net::IpAddr;
 
 /// The index of `lo` in every network namespace.
@@ -65,13 +65,13 @@ impl Addresses {
     pub(super) async fn link_for(
         &self,
         address: IpAddr,
-        place: &Place,
+        place: &AddressBinding,
     ) -> Result<Option<Link>, FloatingError> {
         let index = match place {
-            Place::Loopback => return self.link(LOOPBACK_INDEX).await,
-            Place::Link { interface: Some(name) } => index_of(&self.netlink, name).await?,
+            AddressBinding::Loopback => return self.link(LOOPBACK_INDEX).await,
+            AddressBinding::Link { interface: Some(name) } => index_of(&self.netlink, name).await?,
             // An address that is held matches itself, so it stays while DHCP replaces the link's own address.
-            Place::Link { interface: None } => {
+            AddressBinding::Link { interface: None } => {
                 let shared = self.all.iter().filter(|entry| entry.header.index != LOOPBACK_INDEX);
                 let around = shared.filter_map(|entry| {
                     let network = network_of(entry).filter(|network| is_host(*network, address))?;

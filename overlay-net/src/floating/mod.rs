@@ -21,7 +21,9 @@ use addresses::{Addresses, Link};
 use guard::Guard;
 use shoal_model::Version;
 use shoal_model::error::chain;
-use shoal_model::floating::{AddressOrder, FloatingOrders, FloatingReport, Obstacle, Place, Role};
+use shoal_model::floating::{
+    AddressBinding, AddressOrder, FloatingOrders, FloatingReport, Obstacle, Role,
+};
 use shoal_model::quote::Quote;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -139,7 +141,7 @@ impl FloatingHandle {
     ) -> Result<Option<Obstacle>, FloatingError> {
         if kernel.is_configured_by_others(address) {
             // Providers tell their customers to configure the address on every machine, and that does no harm.
-            return Ok((order.place != Place::Loopback).then_some(Obstacle::Configured));
+            return Ok((order.place != AddressBinding::Loopback).then_some(Obstacle::Configured));
         }
         let Some(link) = kernel.link_for(address, &order.place).await? else {
             return Ok(Some(Obstacle::NoLink));

@@ -7,8 +7,8 @@ use super::error::FloatingError;
 use crate::InstanceTag;
 use crate::nft::keys::{Chains, Sets, TCP, octets};
 use crate::nft::{
-    Batch, ChainHook, ChainKind, Expr, FAMILY_INET, Family, Model, REG0, Range, Rule,
-    SetDefinition, Side, Verdict, commit, table_exists,
+    Batch, ChainHook, ChainKind, Expr, FAMILY_INET, Family, Model, PacketVerdict, REG0, Range,
+    Rule, SetDefinition, Side, commit, table_exists,
 };
 use shoal_model::floating::HAND_OVER_WAIT_MAX;
 use std::collections::BTreeSet;
@@ -91,7 +91,7 @@ fn model(addresses: &BTreeSet<IpAddr>) -> Model {
             .with(Expr::transport_header(FLAGS, 1, REG0))
             .with(Expr::mask(REG0, &[SYN | ACK]))
             .with(Expr::equals(REG0, &[SYN]));
-        rules.push(rule.ends(Verdict::Drop));
+        rules.push(rule.ends(PacketVerdict::Drop));
     }
     let mut chains = Chains(std::collections::BTreeMap::new());
     chains.base("pause", (ChainKind::Filter, ChainHook::Prerouting, BEFORE_CONNTRACK), rules);

@@ -9,8 +9,8 @@ use crate::nft::keys::{
     socket_type,
 };
 use crate::nft::{
-    ChainHook, ChainKind, Expr, Family, Meta, Model, Nat, REG0, REG1, Range, Rule, SetDefinition,
-    SetValue, Side, Value, Verdict,
+    ChainHook, ChainKind, Expr, Family, Meta, Model, Nat, PacketVerdict, REG0, REG1, Range, Rule,
+    SetDefinition, SetValue, Side, Value,
 };
 use ipnet::IpNet;
 use std::collections::BTreeMap;
@@ -91,7 +91,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
     let mut input = vec![];
     let mut hide = vec![];
     let mut entering = vec![];
-    let mut forward = vec![Rule::default().established().ends(Verdict::Accept)];
+    let mut forward = vec![Rule::default().established().ends(PacketVerdict::Accept)];
     for bridge in bridges {
         let from = || Rule::default().input_is(&bridge.name);
         let subnets: Vec<_> =
@@ -101,7 +101,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
             // `route_localnet` is on for the bridge, so these rules must protect the host's loopback services.
             guard.extend(
                 [Side::Destination, Side::Source]
-                    .map(|side| from().within(side, LOOPBACK).ends(Verdict::Drop)),
+                    .map(|side| from().within(side, LOOPBACK).ends(PacketVerdict::Drop)),
             );
             // A container could not send its answer to the host's 127.0.0.1, so that source address is masqueraded.
             hide.push(
@@ -109,10 +109,10 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
             );
         }
         if mode == Some(GatewayMode::Isolated) {
-            input.push(from().ends(Verdict::Drop));
+            input.push(from().ends(PacketVerdict::Drop));
         }
         if bridge.internal {
-            forward.push(from().output_is_not(&bridge.name).ends(Verdict::Drop));
+            forward.push(from().output_is_not(&bridge.name).ends(PacketVerdict::Drop));
         }
         if bridge.apart {
             forward.extend(detour_rules(family, bridge));
@@ -139,7 +139,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
 }
 
 fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
-    let spare = |side, net| Rule::default().within(side, net).ends(Verdict::Accept);
+    let spare = |side, net| Rule::default().within(side, net).ends(PacketVerdict::Accept);
     let mut rules = match family {
         // Another machine can send packets to our 127.0.0.1. The kernel drops them only if that stays their destination,
         // so they are not translated.
@@ -166,12 +166,12 @@ fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
 /// Containers that are kept apart must not reach each other with the host as their router.
 fn detour_rules(family: Family, bridge: &BridgeSpec) -> Vec<Rule> {
     let back = || Rule::default().input_is(&bridge.name).output_is(&bridge.name);
-    let mut rules = vec![back().destination_was_changed().ends(Verdict::Accept)];
+    let mut rules = vec![back().destination_was_changed().ends(PacketVerdict::Accept)];
     if family == Family::V4 {
         // With br_netfilter, frames that stay on the bridge come here too.
-        rules.push(linked(back(), Side::Destination, Side::Source).ends(Verdict::Accept));
+        rules.push(linked(back(), Side::Destination, Side::Source).ends(PacketVerdict::Accept));
     }
-    rules.push(back().ends(Verdict::Drop));
+    rules.push(back().ends(PacketVerdict::Drop));
     rules
 }
 
@@ -184,7 +184,7 @@ fn entering_rules(
 ) -> Vec<Rule> {
     let entering = || Rule::default().output_is(&bridge.name).input_is_not(&bridge.name);
     if bridge.internal {
-        return vec![entering().ends(Verdict::Drop)];
+        return vec![entering().ends(PacketVerdict::Drop)];
     }
     if mode == GatewayMode::Unprotected {
         return Vec::new();
@@ -207,8 +207,8 @@ fn entering_rules(
         allowed.push(masked.with(Expr::equals(REG0, &mark.to_ne_bytes())));
     }
     allowed.push(entering().destination_was_changed());
-    let unpublished = entering().ends(Verdict::Drop);
-    allowed.into_iter().map(|rule| rule.ends(Verdict::Accept)).chain([unpublished]).collect()
+    let unpublished = entering().ends(PacketVerdict::Drop);
+    allowed.into_iter().map(|rule| rule.ends(PacketVerdict::Accept)).chain([unpublished]).collect()
 }
 
 fn hiding_rules(bridge: &BridgeSpec, subnet: &BridgeSubnet, filtered: bool) -> Vec<Rule> {

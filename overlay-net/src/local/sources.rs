@@ -8,8 +8,8 @@ use super::ruleset::{add_links, define_links, linked};
 use crate::InstanceTag;
 use crate::nft::keys::{Chains, Sets, joined, octets};
 use crate::nft::{
-    ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, REG0, REG1, REG4, Range, Rule,
-    SetDefinition, SetValue, Side, Verdict, interface,
+    ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, PacketVerdict, REG0, REG1, REG4,
+    Range, Rule, SetDefinition, SetValue, Side, interface,
 };
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -81,9 +81,9 @@ pub(super) fn table(tag: &InstanceTag) -> Model {
 fn source_rules(tag: &InstanceTag) -> Vec<Rule> {
     let [_, links] = tag.local_prefixes();
     let mut rules = vec![
-        Rule::default().input_starts(&links, false).ends(Verdict::Accept),
+        Rule::default().input_starts(&links, false).ends(PacketVerdict::Accept),
         // Routers have no group.
-        Rule::default().input_group(0).ends(Verdict::Accept),
+        Rule::default().input_group(0).ends(PacketVerdict::Accept),
     ];
     for (protocol, sender) in PROTOCOLS {
         let rule = in_each_position(0xf).fold(frame(protocol), |rule, mask| {
@@ -96,13 +96,13 @@ fn source_rules(tag: &InstanceTag) -> Vec<Rule> {
                 .with(Expr::mask(REG1, &mask))
                 .with(Expr::lookup(OWN_IP, REG0, None))
         });
-        rules.push(rule.ends(Verdict::Accept));
+        rules.push(rule.ends(PacketVerdict::Accept));
     }
     let sender =
         Rule::default().with(Expr::meta(Meta::InputName, REG0)).with(Expr::source_mac(REG4));
     rules.extend([
         sender.with(Expr::verdict_of(SENDERS, REG0)),
-        Rule::default().ends(Verdict::Drop),
+        Rule::default().ends(PacketVerdict::Drop),
     ]);
     rules
 }
@@ -115,7 +115,7 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
         frame(protocol)
             .with(Expr::network_header(offset, address.len() as u32, REG0))
             .with(Expr::equals(REG0, address))
-            .ends(Verdict::Accept)
+            .ends(PacketVerdict::Accept)
     };
     let (ipv4, mut ipv6): (Vec<_>, Vec<_>) = sender
         .addresses
@@ -141,11 +141,11 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
         });
         rules.extend(
             [icmp(ROUTER_ADVERTISEMENT), icmp(REDIRECT), for_others]
-                .map(|rule| rule.ends(Verdict::Drop)),
+                .map(|rule| rule.ends(PacketVerdict::Drop)),
         );
         rules.extend(ipv6.iter().map(|address| from(IPV6, 8, address)));
     }
-    rules.push(Rule::default().ends(Verdict::Drop));
+    rules.push(Rule::default().ends(PacketVerdict::Drop));
     rules
 }
 
@@ -160,8 +160,8 @@ fn apart_rules(tag: &InstanceTag) -> Vec<Rule> {
     ];
     allowed
         .into_iter()
-        .map(|rule| rule.ends(Verdict::Accept))
-        .chain([Rule::default().ends(Verdict::Drop)])
+        .map(|rule| rule.ends(PacketVerdict::Accept))
+        .chain([Rule::default().ends(PacketVerdict::Drop)])
         .collect()
 }
 

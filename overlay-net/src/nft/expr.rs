@@ -29,7 +29,7 @@ pub(crate) enum Meta {
 
 /// How a rule ends.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Verdict {
+pub(crate) enum PacketVerdict {
     Accept,
     Drop,
 }
@@ -384,10 +384,10 @@ impl Expr {
         Self::new("immediate", Attrs::default().be32(1, 0).nested(2, &value))
     }
 
-    pub(super) fn verdict(verdict: Verdict) -> Self {
+    pub(super) fn verdict(verdict: PacketVerdict) -> Self {
         let code: u32 = match verdict {
-            Verdict::Drop => 0,
-            Verdict::Accept => 1,
+            PacketVerdict::Drop => 0,
+            PacketVerdict::Accept => 1,
         };
         let value = Attrs::default().nested(2, &Attrs::default().be32(1, code));
         let data = Attrs::default().be32(1, 0).nested(2, &value);

@@ -16,7 +16,7 @@ mod socket;
 
 pub(crate) use attrs::Attrs;
 pub(crate) use batch::{Batch, ChainHook, ChainKind};
-pub(crate) use expr::{Expr, Meta, Nat, Verdict};
+pub(crate) use expr::{Expr, Meta, Nat, PacketVerdict};
 pub(crate) use family::{Family, Side};
 pub(crate) use model::{BaseChain, ChainModel, Model, Range, SetChanges, SetModel};
 pub(crate) use rule::{IFNAME_BYTES, Rule, interface};

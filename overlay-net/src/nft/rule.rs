@@ -1,7 +1,7 @@
 //! Rules: rows of expressions.
 
 use super::attrs::Attrs;
-use super::expr::{AnonymousSet, Expr, Meta, Verdict};
+use super::expr::{AnonymousSet, Expr, Meta, PacketVerdict};
 use super::family::{Family, Side};
 use super::set::verdict_goto;
 use ipnet::IpNet;
@@ -194,7 +194,7 @@ impl Rule {
         self.with(Expr::masquerade())
     }
 
-    pub(crate) fn ends(self, verdict: Verdict) -> Self {
+    pub(crate) fn ends(self, verdict: PacketVerdict) -> Self {
         self.with(Expr::verdict(verdict))
     }
 

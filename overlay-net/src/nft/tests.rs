@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::nft::{
-    ChainHook, ChainKind, Expr, FAMILY_INET, Family, REG0, SetValue, Side, Verdict, commit,
+    ChainHook, ChainKind, Expr, FAMILY_INET, Family, PacketVerdict, REG0, SetValue, Side, commit,
 };
 use nix::sched::{CloneFlags, unshare};
 use std::process::Command;
@@ -38,8 +38,8 @@ fn model(networks: &[&str]) -> Model {
         let rules = vec![
             Rule::default()
                 .address_within(Side::Destination, (*network).parse().unwrap())
-                .ends(Verdict::Accept),
-            Rule::default().count("why").ends(Verdict::Drop),
+                .ends(PacketVerdict::Accept),
+            Rule::default().count("why").ends(PacketVerdict::Drop),
         ];
         model.chains.insert(chain, ChainModel { base: None, rules });
     }

@@ -12,8 +12,8 @@ use super::input::PlanInput;
 use super::marks::{self, OUTGOING, PUBLISHED};
 use crate::nft::keys::{Chains, Sets, UDP, key_of_port, octets};
 use crate::nft::{
-    Element, Expr, Family, Meta, Nat, REG0, REG4, REG8, Rule, SetDefinition, SetValue, Side, Value,
-    Verdict,
+    Element, Expr, Family, Meta, Nat, PacketVerdict, REG0, REG4, REG8, Rule, SetDefinition,
+    SetValue, Side, Value,
 };
 use crate::ports::HostPort;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -238,7 +238,7 @@ fn add_port(
                     REG0,
                 ))
             };
-            rules.push(rule.count("not_allowed").ends(Verdict::Drop));
+            rules.push(rule.count("not_allowed").ends(PacketVerdict::Drop));
         }
     }
     let marks = marks_of(input, service, rotation);
@@ -522,13 +522,13 @@ fn count(backends: &[IpAddr]) -> u32 {
 /// A neighbour can send to this machine's 127.0.0.1. The kernel drops that only if it stays the destination.
 pub(super) fn not_to_forged_loopback() -> Rule {
     let loopback = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
-    Rule::default().address_within(Side::Destination, loopback).ends(Verdict::Accept)
+    Rule::default().address_within(Side::Destination, loopback).ends(PacketVerdict::Accept)
 }
 
 /// `[::1]` is served separately: traffic from it never leaves the loopback device.
 pub(super) fn not_to_loopback() -> Rule {
     let own = IpNet::V6(Ipv6Net::from(Ipv6Addr::LOCALHOST));
-    Rule::default().address_within(Side::Destination, own).ends(Verdict::Accept)
+    Rule::default().address_within(Side::Destination, own).ends(PacketVerdict::Accept)
 }
 
 /// A rule that dispatches connections to published ports at the node's own addresses.

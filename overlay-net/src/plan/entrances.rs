@@ -8,8 +8,8 @@ use super::input::PlanInput;
 use super::links::LinkNames;
 use crate::nft::keys::{Chains, Sets, TCP, load_socket, protocol_number, socket_key, socket_type};
 use crate::nft::{
-    ChainHook, ChainKind, Expr, Family, Meta, Nat, REG0, Range, Rule, SetDefinition, Side, Value,
-    Verdict,
+    ChainHook, ChainKind, Expr, Family, Meta, Nat, PacketVerdict, REG0, Range, Rule, SetDefinition,
+    Side, Value,
 };
 use shoal_model::ingress::PROXY_USER_ID;
 use shoal_model::netstate::{NetEndpoint, NetRouted, NetService, NetState};
@@ -65,8 +65,8 @@ pub(super) fn from_other_nodes(names: &LinkNames) -> Vec<Rule> {
         to_socket_in(from_node_in(PROXIES), Family::V4, ROUTED_PORTS),
         from_node_in("mesh4").address_in_set(Family::V4, Side::Destination, ROUTED_ANY_PORT),
     ];
-    let accepted = published.into_iter().chain(routed).map(|rule| rule.ends(Verdict::Accept));
-    accepted.chain([from_tunnel().count("tunnel").ends(Verdict::Drop)]).collect()
+    let accepted = published.into_iter().chain(routed).map(|rule| rule.ends(PacketVerdict::Accept));
+    accepted.chain([from_tunnel().count("tunnel").ends(PacketVerdict::Drop)]).collect()
 }
 
 /// The source NAT rule that sends connections of proxies to the chain `to_routed`.
@@ -106,14 +106,15 @@ fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     let of_proxy = Rule::default()
         .with(Expr::meta(Meta::SocketUser, REG0))
         .with(Expr::equals(REG0, &PROXY_USER_ID.to_ne_bytes()));
-    let rest = Rule::default().count("unpublished").ends(Verdict::Drop);
-    let accepted = [published.clone(), of_proxy.clone()].map(|rule| rule.ends(Verdict::Accept));
+    let rest = Rule::default().count("unpublished").ends(PacketVerdict::Drop);
+    let accepted =
+        [published.clone(), of_proxy.clone()].map(|rule| rule.ends(PacketVerdict::Accept));
     chains.add("into_mesh", accepted.into_iter().chain([rest.clone()]).collect());
 
     let any_port = Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED_ANY_PORT);
     let routed = is_ingress.then(|| to_socket_in(of_proxy, Family::V4, ROUTED_PORTS));
     let accepted = [published, any_port].into_iter().chain(routed);
-    let accepted = accepted.map(|rule| rule.ends(Verdict::Accept));
+    let accepted = accepted.map(|rule| rule.ends(PacketVerdict::Accept));
     chains.add("from_host", accepted.chain([rest]).collect());
 }
 
@@ -131,7 +132,7 @@ fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
         .address(Family::V4, Side::Destination, REG0)
         .with(Expr::lookup(ROUTED_GATEWAYS, REG0, Some(REG0)))
         .with(Expr::nat(Nat::Source, Family::V4, REG0, None));
-    let others = others.into_iter().map(|rule| rule.ends(Verdict::Accept));
+    let others = others.into_iter().map(|rule| rule.ends(PacketVerdict::Accept));
     chains.add("to_routed", others.chain([from_proxy]).collect());
 }
 

@@ -10,8 +10,8 @@ use super::member_index::{MemberIndex, TUNNEL_PORT};
 use super::{LinkNames, balance, entrances, marks, tunnel_mac};
 use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use crate::nft::{
-    ChainHook, ChainKind, Expr, Family, IFNAME_BYTES, Meta, Model, Nat, REG0, REG1, REG4, Range,
-    Rule, SetDefinition, SetValue, Side, Value, Verdict, interface,
+    ChainHook, ChainKind, Expr, Family, IFNAME_BYTES, Meta, Model, Nat, PacketVerdict, REG0, REG1,
+    REG4, Range, Rule, SetDefinition, SetValue, Side, Value, interface,
 };
 use crate::probe::PROBE_PORT;
 use ipnet::IpNet;
@@ -159,16 +159,16 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         Side::Source,
         "gateways4",
     );
-    guard.push(as_gateway.count("foreign_source").ends(Verdict::Drop));
+    guard.push(as_gateway.count("foreign_source").ends(PacketVerdict::Drop));
     for device in [names.mesh.as_str(), names.tunnel.as_str(), "lo"] {
-        guard.push(Rule::default().input_is(device).ends(Verdict::Accept));
+        guard.push(Rule::default().input_is(device).ends(PacketVerdict::Accept));
     }
-    guard.push(from_sibling(input, names).ends(Verdict::Accept));
+    guard.push(from_sibling(input, names).ends(PacketVerdict::Accept));
     for family in Family::BOTH {
         for set in ["subnets", "mesh"] {
             let set = format!("{set}{}", family.suffix());
             let foreign = Rule::default().address_in_set(family, Side::Source, &set);
-            guard.push(foreign.count("foreign_source").ends(Verdict::Drop));
+            guard.push(foreign.count("foreign_source").ends(PacketVerdict::Drop));
         }
     }
     let at = (ChainKind::Filter, ChainHook::Prerouting, RAW);
@@ -213,7 +213,7 @@ fn from_container() -> Vec<Rule> {
             .with(Expr::meta(Meta::InputName, REG0))
             .address(family, Side::Source, REG4)
             .with(Expr::lookup(&format!("own{}", family.suffix()), REG0, None))
-            .ends(Verdict::Accept)
+            .ends(PacketVerdict::Accept)
     };
     // `route_localnet` is on for containers' devices, so this rule must protect the host's loopback services.
     let loopback = Rule::default().address_within(Side::Destination, net("127.0.0.0/8"));
@@ -222,15 +222,15 @@ fn from_container() -> Vec<Rule> {
         Rule::default()
             .address_within(Side::Source, net(source))
             .protocol(ICMPV6)
-            .ends(Verdict::Drop)
+            .ends(PacketVerdict::Drop)
     };
     vec![
-        loopback.count("loopback").ends(Verdict::Drop),
+        loopback.count("loopback").ends(PacketVerdict::Drop),
         own(Family::V4),
         own(Family::V6),
         silent("::/128"),
         silent("fe80::/10"),
-        Rule::default().count("spoofed").ends(Verdict::Drop),
+        Rule::default().count("spoofed").ends(PacketVerdict::Drop),
     ]
 }
 
@@ -315,7 +315,7 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
     }
     rules.push(entrances::to_routed());
     // Traffic to a sibling's link stays in the cluster.
-    rules.push(Rule::default().output_group(group).ends(Verdict::Accept));
+    rules.push(Rule::default().output_group(group).ends(PacketVerdict::Accept));
     for family in Family::BOTH {
         let outside = format!("outside{}", family.suffix());
         let leaving = Rule::default()
@@ -354,7 +354,7 @@ fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) 
             .protocol(UDP)
             .with(Expr::transport_header(offset, 2, REG0))
             .with(Expr::equals(REG0, &PROBE_PORT.to_be_bytes()))
-            .ends(Verdict::Accept)
+            .ends(PacketVerdict::Accept)
     });
     chains
         .add("to_mesh", probes.into_iter().chain([Rule::default().count(MESH_PACKETS)]).collect());
@@ -398,27 +398,27 @@ fn guarded(family: Family, from: Rule) -> Rule {
         .with(Expr::transport_header(DESTINATION_PORT, 2, second))
         .with(Expr::lookup(&format!("guarded{}", family.suffix()), REG0, None))
         .count("daemon_port")
-        .ends(Verdict::Drop)
+        .ends(PacketVerdict::Drop)
 }
 
 fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let set = |name: &str, family: Family| format!("{name}{}", family.suffix());
     let mut rules = vec![
         Rule::default().output_starts(&names.prefix, true).clamp_segment(),
-        Rule::default().established().ends(Verdict::Accept),
+        Rule::default().established().ends(PacketVerdict::Accept),
     ];
     rules.extend(entrances::from_other_nodes(names));
     // A sibling may not know the networks of this node's containers, so direct traffic to them is filtered here too.
     let sibling = || from_sibling(input, names);
-    rules.push(sibling().output_starts(&names.container_prefix, false).ends(Verdict::Accept));
-    rules.push(sibling().destination_was_changed().ends(Verdict::Accept));
+    rules.push(sibling().output_starts(&names.container_prefix, false).ends(PacketVerdict::Accept));
+    rules.push(sibling().destination_was_changed().ends(PacketVerdict::Accept));
     for family in Family::BOTH {
         rules.extend(from_our_links(names).map(|from| guarded(family, from)));
         // Only nodes may use mesh addresses, whichever networks their containers are in.
         let mesh = set("mesh", family);
         let through = Rule::default().input_is_not(&names.mesh);
         let through = through.address_in_set(family, Side::Destination, &mesh);
-        rules.push(through.count("mesh_address").ends(Verdict::Drop));
+        rules.push(through.count("mesh_address").ends(PacketVerdict::Drop));
     }
     for family in Family::BOTH {
         let by_network = Rule::default()
@@ -430,15 +430,15 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     rules.push(
         Rule::default()
             .connection_mark(PUBLISHED_MASK, input.member_index.mark(OUTGOING))
-            .ends(Verdict::Accept),
+            .ends(PacketVerdict::Accept),
     );
     for family in Family::BOTH {
         let subnets = set("subnets", family);
         let into = || Rule::default().address_in_set(family, Side::Destination, &subnets);
         // Traffic through a port that this node itself publishes is allowed.
         let published = into().destination_was_changed();
-        rules.push(published.ends(Verdict::Accept));
-        rules.push(into().count("unpublished").ends(Verdict::Drop));
+        rules.push(published.ends(PacketVerdict::Accept));
+        rules.push(into().count("unpublished").ends(PacketVerdict::Drop));
     }
     let at = (ChainKind::Filter, ChainHook::Forward, 0);
     chains.base("forward", at, rules);
@@ -450,36 +450,36 @@ fn own_ports(from: Rule) -> Rule {
         .with(Expr::transport_header(DESTINATION_PORT, 2, REG0))
         .with(Expr::lookup("daemon_ports", REG0, None))
         .count("daemon_port")
-        .ends(Verdict::Drop)
+        .ends(PacketVerdict::Drop)
 }
 
 fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let set = |name: &str, family: Family| format!("{name}{}", family.suffix());
     let containers = || Rule::default().input_starts(&names.container_prefix, true);
-    let mut rules = vec![Rule::default().established().ends(Verdict::Accept)];
+    let mut rules = vec![Rule::default().established().ends(PacketVerdict::Accept)];
     for family in Family::BOTH {
         // Other nodes are let in through the mesh, which may be their only path to this one.
         let nodes = Rule::default().input_is(&names.mesh);
         let nodes = nodes.address_in_set(family, Side::Source, &set("mesh", family));
-        rules.push(nodes.ends(Verdict::Accept));
+        rules.push(nodes.ends(PacketVerdict::Accept));
     }
     rules.extend(from_our_links(names).map(own_ports));
     for family in Family::BOTH {
         let to_mesh = containers().address_in_set(family, Side::Destination, &set("mesh", family));
-        rules.push(to_mesh.count("mesh_address").ends(Verdict::Drop));
+        rules.push(to_mesh.count("mesh_address").ends(PacketVerdict::Drop));
     }
     // The tunnel's port is open on every address of the host; only nodes may use it.
     let forged = to_udp_port(Rule::default(), input.member_index.tunnel_port());
-    rules.push(forged.count("tunnel").ends(Verdict::Drop));
+    rules.push(forged.count("tunnel").ends(PacketVerdict::Drop));
     rules.push(own_ports(from_sibling(input, names)));
-    rules.push(from_sibling(input, names).ends(Verdict::Accept));
+    rules.push(from_sibling(input, names).ends(PacketVerdict::Accept));
     for family in Family::BOTH {
         let mesh = set("mesh", family);
         // Containers on other nodes must not reach this host itself.
         let subnets = set("subnets", family);
         let from_containers = Rule::default().input_is(&names.mesh);
         let from_containers = from_containers.address_in_set(family, Side::Source, &subnets);
-        rules.push(from_containers.count("mesh_address").ends(Verdict::Drop));
+        rules.push(from_containers.count("mesh_address").ends(PacketVerdict::Drop));
         // A node's mesh address is behind the mesh's device. A sender on any other link is an outsider, even a
         // container of a node that is not in the mesh.
         let around = Rule::default().input_is_not(&names.mesh).input_is_not("lo").address_in_set(
@@ -487,14 +487,14 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
             Side::Destination,
             &mesh,
         );
-        rules.push(around.count("mesh_address").ends(Verdict::Drop));
+        rules.push(around.count("mesh_address").ends(PacketVerdict::Drop));
         let outside = set("outside", family);
         let free = containers().address_in_set(family, Side::Source, &outside);
-        rules.push(free.ends(Verdict::Accept));
+        rules.push(free.ends(PacketVerdict::Accept));
     }
-    rules.push(containers().count("internal").ends(Verdict::Drop));
+    rules.push(containers().count("internal").ends(PacketVerdict::Drop));
     let astray = Rule::default().input_is(&names.tunnel);
-    rules.push(astray.count("tunnel").ends(Verdict::Drop));
+    rules.push(astray.count("tunnel").ends(PacketVerdict::Drop));
     let at = (ChainKind::Filter, ChainHook::Input, 0);
     chains.base("input", at, rules);
 }
@@ -515,11 +515,11 @@ fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains:
         // The members of a network may reach each other, except in the ingress network.
         if !network.ingress {
             let own = Rule::default().address_within(Side::Destination, subnet);
-            rules.push(own.ends(Verdict::Accept));
+            rules.push(own.ends(PacketVerdict::Accept));
         }
     }
     if network.internal {
-        rules.push(Rule::default().count("internal").ends(Verdict::Drop));
+        rules.push(Rule::default().count("internal").ends(PacketVerdict::Drop));
     } else {
         rules.extend(beyond_network(names));
     }
@@ -533,7 +533,7 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
         Rule::default()
             .input_starts(&names.container_prefix, false)
             .count("isolation")
-            .ends(Verdict::Drop),
+            .ends(PacketVerdict::Drop),
     ];
     for family in Family::BOTH {
         let subnets = format!("subnets{}", family.suffix());
@@ -544,13 +544,13 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
             .family(family)
             .with(Expr::original_destination(family == Family::V4, REG0))
             .with(Expr::absent(&subnets, REG0));
-        rules.push(published.ends(Verdict::Accept));
+        rules.push(published.ends(PacketVerdict::Accept));
         for (set, reason) in [(subnets, "isolation"), (mesh, "mesh_address")] {
             let other = Rule::default().address_in_set(family, Side::Destination, &set);
-            rules.push(other.count(reason).ends(Verdict::Drop));
+            rules.push(other.count(reason).ends(PacketVerdict::Drop));
         }
     }
-    rules.push(Rule::default().ends(Verdict::Accept));
+    rules.push(Rule::default().ends(PacketVerdict::Accept));
     rules
 }
 

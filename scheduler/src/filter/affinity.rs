@@ -3,7 +3,7 @@
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
 use crate::node::{Candidate, NodeEntry};
-use crate::relation::{Place, Relation};
+use crate::relation::{AffinityDomain, Relation};
 use crate::request::TaskRequest;
 use shoal_model::task::RefusalKind;
 use shoal_model::{Node, ServiceId};
@@ -19,7 +19,7 @@ pub(crate) struct AffinityFilter<'a> {
 /// Where the tasks of one service are, by the places of a relation.
 pub(crate) struct Presence<'a> {
     pub(crate) relation: &'a Relation,
-    tasks: BTreeMap<Place, u32>,
+    tasks: BTreeMap<AffinityDomain, u32>,
 }
 
 impl<'a> Presence<'a> {

@@ -61,12 +61,12 @@ pub(crate) fn root_of(programs: &[&str]) -> Vec<u8> {
 
 /// A place from which the cluster's members are reached: the network of a container on a host.
 #[derive(Clone)]
-struct Place {
+struct ClientNetwork {
     init_pid: i32,
     netns: PathBuf,
 }
 
-impl Place {
+impl ClientNetwork {
     fn new(host: &Host, container: &str) -> Self {
         Self { init_pid: host.init_pid.unwrap(), netns: host.dir.join("run/netns").join(container) }
     }
@@ -112,7 +112,7 @@ struct Member {
     slots: Vec<(u32, u32)>,
 }
 
-async fn members(place: &Place, at: Ipv4Addr) -> Result<Vec<Member>, String> {
+async fn members(place: &ClientNetwork, at: Ipv4Addr) -> Result<Vec<Member>, String> {
     let shown = place.cli(at, &["cluster", "nodes"]).await?;
     let member = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -130,7 +130,7 @@ async fn members(place: &Place, at: Ipv4Addr) -> Result<Vec<Member>, String> {
 }
 
 /// For each master a tag whose keys are its.
-async fn tags(place: &Place, at: Ipv4Addr) -> BTreeMap<Ipv4Addr, String> {
+async fn tags(place: &ClientNetwork, at: Ipv4Addr) -> BTreeMap<Ipv4Addr, String> {
     let masters: Vec<Member> = members(place, at).await.unwrap();
     let mut found = BTreeMap::new();
     for number in 0..SLOTS {
@@ -156,7 +156,12 @@ struct Load {
 }
 
 impl Load {
-    fn start(place: &Place, tag: &str, doors: &[Ipv4Addr], ended: &watch::Receiver<bool>) -> Self {
+    fn start(
+        place: &ClientNetwork,
+        tag: &str,
+        doors: &[Ipv4Addr],
+        ended: &watch::Receiver<bool>,
+    ) -> Self {
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let place = place.clone();
         let tag = tag.to_owned();
@@ -184,7 +189,7 @@ async fn grown(loads: &BTreeMap<Ipv4Addr, Load>) {
 /// Writes keys with a tag one after the other; answers which were acknowledged, and the longest time without an
 /// acknowledgement.
 async fn write(
-    place: Place,
+    place: ClientNetwork,
     tag: String,
     doors: Vec<Ipv4Addr>,
     count: Arc<AtomicUsize>,
@@ -239,7 +244,7 @@ async fn write(
     unreachable!("there are doors")
 }
 
-async fn whole(place: &Place, at: Ipv4Addr) -> Result<(), String> {
+async fn whole(place: &ClientNetwork, at: Ipv4Addr) -> Result<(), String> {
     let info = place.cli(at, &["cluster", "info"]).await?;
     if info.contains("cluster_state:ok") && info.contains("cluster_slots_ok:16384") {
         Ok(())
@@ -249,7 +254,7 @@ async fn whole(place: &Place, at: Ipv4Addr) -> Result<(), String> {
 }
 
 /// Six members, each by its stable name, joined with a replica for each master.
-async fn create(test: &TestCluster) -> (Place, Vec<Ipv4Addr>) {
+async fn create(test: &TestCluster) -> (ClientNetwork, Vec<Ipv4Addr>) {
     let archive = test.dir().join("redis.tar");
     std::fs::write(&archive, image_root()).unwrap();
     for host in &test.cluster().state.hosts {
@@ -265,7 +270,7 @@ async fn create(test: &TestCluster) -> (Place, Vec<Ipv4Addr>) {
     test.wait_running("manager1", "redis", MEMBERS).await;
     let run = "run -d --name client --network backend busybox sleep 100000";
     let client = test.shoal("manager1", run).await;
-    let place = Place::new(test.cluster().host("manager1").unwrap(), client.trim());
+    let place = ClientNetwork::new(test.cluster().host("manager1").unwrap(), client.trim());
     let mut addresses = Vec::new();
     for slot in 1..=MEMBERS {
         let name = format!("{slot}.redis");
@@ -310,7 +315,7 @@ async fn create(test: &TestCluster) -> (Place, Vec<Ipv4Addr>) {
 /// A worker with a master that has a replica on another host, the master's address, and the slots of the service there.
 async fn victim(
     test: &TestCluster,
-    place: &Place,
+    place: &ClientNetwork,
     addresses: &[Ipv4Addr],
 ) -> (String, Vec<Ipv4Addr>, Vec<usize>) {
     let masters = members(place, addresses[0]).await.unwrap();
@@ -330,7 +335,7 @@ async fn victim(
 }
 
 /// The numbers of the keys with a tag.
-async fn keys(place: &Place, at: Ipv4Addr, tag: &str) -> BTreeSet<u64> {
+async fn keys(place: &ClientNetwork, at: Ipv4Addr, tag: &str) -> BTreeSet<u64> {
     let shown = place.cli(at, &["--scan", "--pattern", &format!("{{{tag}}}:*")]).await.unwrap();
     let number = |line: &str| line.rsplit(':').next()?.parse().ok();
     shown.lines().filter_map(number).collect()

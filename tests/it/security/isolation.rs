@@ -18,15 +18,15 @@ const PROBES: usize = 5;
 const NODES: [&str; 2] = ["manager1", "worker1"];
 
 /// A container and what is known of it.
-struct Place {
+struct KnownContainer {
     space: Space,
     addresses: Both,
     id: String,
 }
 
-async fn place(test: &TestCluster, node: &str, name: &str) -> Place {
+async fn place(test: &TestCluster, node: &str, name: &str) -> KnownContainer {
     let id = container_on(test, node, name).await;
-    Place {
+    KnownContainer {
         space: Space::of_container(test, node, &id),
         addresses: ends(test, node, &id, name).await,
         id,
@@ -162,7 +162,12 @@ fn root_daemons_and_the_mesh_are_out_of_reach_and_forgeries_are_counted() {
 }
 
 /// A machine beside the cluster that knows the ways.
-async fn from_outside(test: &TestCluster, a: &Place, far: &Place, mesh: &BTreeMap<String, Both>) {
+async fn from_outside(
+    test: &TestCluster,
+    a: &KnownContainer,
+    far: &KnownContainer,
+    mesh: &BTreeMap<String, Both>,
+) {
     let least = PROBES as u64;
     let outside = Space::of_host(test, "client");
     let _open = Space::of_host(test, "manager1").listen(OPEN_ON_HOSTS);

@@ -10,7 +10,7 @@ use der::{Decode, Encode};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use shoal_model::certificate::{Issued, PRIVATE_DOMAINS, Source, Temporary};
+use shoal_model::certificate::{CertificateSource, Issued, PRIVATE_DOMAINS, Temporary};
 use shoal_model::cluster::{Redacted, RootCa};
 use shoal_model::{ClusterId, Timestamp};
 use std::net::IpAddr;
@@ -68,13 +68,17 @@ pub struct Site {
 
 impl Site {
     /// Reads a chain and a key from one text in PEM.
-    pub fn from_bundle(pem: &[u8], source: Source) -> Result<Self, SiteError> {
+    pub fn from_bundle(pem: &[u8], source: CertificateSource) -> Result<Self, SiteError> {
         let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| SiteError::NoKey)?;
         Self::from_chain(pem, key.secret_der(), source)
     }
 
     /// Reads a chain in PEM for a key that is known.
-    pub fn from_chain(pem: &[u8], key_der: &[u8], source: Source) -> Result<Self, SiteError> {
+    pub fn from_chain(
+        pem: &[u8],
+        key_der: &[u8],
+        source: CertificateSource,
+    ) -> Result<Self, SiteError> {
         let chain: Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
         Self::new(chain.map_err(|_| SiteError::NoCertificate)?, key_der, source)
     }
@@ -82,7 +86,7 @@ impl Site {
     fn new(
         chain: Vec<CertificateDer<'static>>,
         key_der: &[u8],
-        source: Source,
+        source: CertificateSource,
     ) -> Result<Self, SiteError> {
         let chain_der: Vec<_> = chain.iter().map(|it| it.to_vec()).collect();
         if chain_der.iter().map(Vec::len).sum::<usize>() > CHAIN_BYTES_MAX {
@@ -110,7 +114,7 @@ impl Site {
             .map(|time| Timestamp::from_unix(time.to_unix_duration()));
         let life = not_after.since(not_before);
         let rest = match source {
-            Source::Secret(_) => WARNING_MAX.min(life / 3),
+            CertificateSource::Secret(_) => WARNING_MAX.min(life / 3),
             _ if life < SHORT_LIFE => life / 2,
             _ => life / 3,
         };
@@ -238,7 +242,7 @@ pub fn issue_for(
     ];
     let subject = x509::name(&[(O, "Shoal")])?;
     let leaf = issuer.sign(subject, &key.public, period(now, LOCAL_VALIDITY)?, extensions)?;
-    Ok(Site::new(vec![leaf.into()], &key.pkcs8_der, Source::Local)?.issued)
+    Ok(Site::new(vec![leaf.into()], &key.pkcs8_der, CertificateSource::Local)?.issued)
 }
 
 /// Makes a certificate for `host` that is signed by its own new key. Nobody trusts it, so it lasts as long as a root, and

@@ -9,13 +9,13 @@ import { Modal } from "../ui/modal";
 
 const RESULTS_MAX = 9;
 
-export interface Place {
+export interface Destination {
   icon: IconName;
   name: string;
   to: string;
 }
 
-function objects(): Place[] {
+function objects(): Destination[] {
   const services = allServices();
   const place = (icon: IconName, name: string, id = name) => ({ icon, name, to: href(icon, id) });
   return [
@@ -26,14 +26,14 @@ function objects(): Place[] {
   ];
 }
 
-export function Finder({ pages, onClose }: { pages: Place[]; onClose(): void }) {
+export function Finder({ pages, onClose }: { pages: Destination[]; onClose(): void }) {
   const [{ text, index }, setQuery] = useState({ text: "", index: 0 });
-  const position = (place: Place) => place.name.toLowerCase().indexOf(text.toLowerCase());
+  const position = (place: Destination) => place.name.toLowerCase().indexOf(text.toLowerCase());
   const found = [...pages, ...objects()]
     .filter((it) => position(it) >= 0)
     .sort((a, b) => position(a) - position(b))
     .slice(0, RESULTS_MAX);
-  const open = (place: Place) => {
+  const open = (place: Destination) => {
     onClose();
     location.hash = place.to;
   };

@@ -9,7 +9,7 @@ pub const DIR_DEFAULT: &str = "/var/tmp/shoal-playground";
 
 // Where the playground is.
 #[derive(Debug, Args)]
-pub struct Place {
+pub struct PlaygroundDir {
     /// Playground directory (must be new or empty)
     #[arg(env = "SHOAL_PLAYGROUND", hide_env_values = true)]
     #[arg(long, default_value = DIR_DEFAULT, value_parser = |dir: &str| std::path::absolute(dir))]
@@ -22,7 +22,7 @@ pub enum PlaygroundCommand {
     /// Run a self-checking demo: start a cluster and a service, then kill a worker and the leader
     Demo {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Leave the cluster running afterwards; `shoal playground down` removes it
         #[arg(long)]
         keep: bool,
@@ -33,7 +33,7 @@ pub enum PlaygroundCommand {
     /// Start a cluster and leave it running
     Up {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Number of managers
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
         managers: u8,
@@ -50,7 +50,7 @@ pub enum PlaygroundCommand {
     /// Run a command on a host; `shoal` commands use that host's daemon
     Exec {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Name of the host (e.g. manager1, worker1)
         name: String,
         /// Command and arguments
@@ -60,33 +60,33 @@ pub enum PlaygroundCommand {
     /// Kill a host and everything running on it with SIGKILL; after `up --disks` it loses what it has not synced
     Kill {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Name of the host
         name: String,
     },
     /// Start a killed host again
     Start {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Name of the host
         name: String,
     },
     /// Unplug a host's network cable
     Cut {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Name of the host
         name: String,
     },
     /// Plug a host's network cable back in
     Heal {
         #[command(flatten)]
-        place: Place,
+        place: PlaygroundDir,
         /// Name of the host
         name: String,
     },
     /// Stop all hosts and remove everything
-    Down(Place),
+    Down(PlaygroundDir),
     /// Run as a host's init process
     #[command(hide = true)]
     HostInit {

@@ -30,7 +30,7 @@ pub(crate) struct Session {
     pub(crate) query: SessionQuery,
     pub(crate) cache_to: Vec<String>,
     serving: Option<AbortOnDropHandle<()>>,
-    outputs: Vec<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
+    outputs: Vec<(OutputTarget, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
     /// Each ends its agent when it is dropped.
     ssh_agents: Vec<Child>,
 }
@@ -58,7 +58,7 @@ struct Exporter {
 const SSH_AGENT_SCRIPT: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT PIPE TERM
 for key; do ssh-add -q - <"$key" || exit; done; echo "$SSH_AUTH_SOCK"; read -r line"#;
 
-enum Place {
+enum OutputTarget {
     Directory(PathBuf),
     File(PathBuf),
     Stdout,
@@ -108,7 +108,7 @@ impl Session {
 
     /// Whether standard output carries an archive.
     pub(crate) fn takes_stdout(&self) -> bool {
-        self.outputs.iter().any(|(place, ..)| matches!(place, Place::Stdout))
+        self.outputs.iter().any(|(place, ..)| matches!(place, OutputTarget::Stdout))
     }
 
     /// Writes the outputs while the build runs.
@@ -147,7 +147,7 @@ impl Session {
     }
 }
 
-impl Place {
+impl OutputTarget {
     async fn write(self, chunks: Chunks) -> Result<()> {
         match self {
             Self::Stdout => archive::save(future::ok(chunks).boxed(), None).await,
@@ -260,9 +260,9 @@ fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
 }
 
 /// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
-fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<Place>)>> {
+fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<OutputTarget>)>> {
     let mut all = parse::each(&args.output, exporter)?;
-    if all.iter().filter(|(_, place)| matches!(place, Some(Place::Stdout))).count() > 1 {
+    if all.iter().filter(|(_, place)| matches!(place, Some(OutputTarget::Stdout))).count() > 1 {
         return Err(CliError::refused("only one --output can go to standard output"));
     }
     let keeps = all.iter().any(|(exporter, _)| exporter.kind == "image");
@@ -283,7 +283,7 @@ fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<Place>)>> {
 }
 
 /// The daemon's part of `--output`, and ours. A directory travels as an archive.
-fn exporter(text: &str) -> Result<(Exporter, Option<Place>)> {
+fn exporter(text: &str) -> Result<(Exporter, Option<OutputTarget>)> {
     let mut fields = parse::pairs(&parse::fields(text));
     let (kind, dest) = match text {
         _ if text.contains('=') => {
@@ -297,7 +297,7 @@ fn exporter(text: &str) -> Result<(Exporter, Option<Place>)> {
     let is_unpacked = fields.remove("tar").is_some_and(|value| value == "false");
     let (kind, place) = match (kind.as_str(), dest.as_deref()) {
         (kind @ ("oci" | "docker"), Some(dir)) if is_unpacked && dir != "-" => {
-            (kind, Some(Place::Directory(dir.into())))
+            (kind, Some(OutputTarget::Directory(dir.into())))
         }
         _ if is_unpacked => {
             return Err(parse::invalid(
@@ -310,11 +310,13 @@ fn exporter(text: &str) -> Result<(Exporter, Option<Place>)> {
             fields.insert("push".to_owned(), "true".to_owned());
             ("image", None)
         }
-        ("local", Some(dir)) if dir != "-" => ("tar", Some(Place::Directory(dir.into()))),
+        ("local", Some(dir)) if dir != "-" => ("tar", Some(OutputTarget::Directory(dir.into()))),
         ("docker" | "image", None) => ("image", None),
         ("cacheonly", None) => ("cacheonly", None),
-        (kind @ ("tar" | "oci" | "docker"), None | Some("-")) => (kind, Some(Place::Stdout)),
-        (kind @ ("tar" | "oci" | "docker"), Some(file)) => (kind, Some(Place::File(file.into()))),
+        (kind @ ("tar" | "oci" | "docker"), None | Some("-")) => (kind, Some(OutputTarget::Stdout)),
+        (kind @ ("tar" | "oci" | "docker"), Some(file)) => {
+            (kind, Some(OutputTarget::File(file.into())))
+        }
         _ => {
             let expected = "expected DIRECTORY, type=local,dest=DIRECTORY, type=tar|oci|docker,dest=FILE or type=image|registry";
             return Err(parse::invalid("--output", text, expected));

@@ -77,7 +77,7 @@ struct PinnedRoot {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-type Verdict<T> = std::result::Result<T, rustls::Error>;
+type TlsResult<T> = std::result::Result<T, rustls::Error>;
 
 impl ServerCertVerifier for PinnedRoot {
     fn verify_server_cert(
@@ -87,7 +87,7 @@ impl ServerCertVerifier for PinnedRoot {
         name: &ServerName,
         _: &[u8],
         now: UnixTime,
-    ) -> Verdict<ServerCertVerified> {
+    ) -> TlsResult<ServerCertVerified> {
         let is_pinned = |root: &&CertificateDer| hex::encode(Sha256::digest(&root[..])) == self.pin;
         let Some(root) = chain.last().filter(is_pinned) else {
             return Err(rustls::CertificateError::UnknownIssuer.into());
@@ -105,7 +105,7 @@ impl ServerCertVerifier for PinnedRoot {
         message: &[u8],
         leaf: &CertificateDer,
         signature: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
+    ) -> TlsResult<HandshakeSignatureValid> {
         verify_tls12_signature(message, leaf, signature, &self.algorithms)
     }
 
@@ -114,7 +114,7 @@ impl ServerCertVerifier for PinnedRoot {
         message: &[u8],
         leaf: &CertificateDer,
         signature: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
+    ) -> TlsResult<HandshakeSignatureValid> {
         verify_tls13_signature(message, leaf, signature, &self.algorithms)
     }
 

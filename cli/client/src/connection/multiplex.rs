@@ -97,7 +97,7 @@ impl Multiplexer {
         *request.uri_mut() = Uri::from_static("http://shoal/");
         poll_fn(|cx| self.0.poll_ready(cx)).await.map_err(lost)?;
         let (response, sending) = self.0.send_request(request, false).map_err(lost)?;
-        let reader = Reader { source: Source::Awaited(response), unread: Bytes::new() };
+        let reader = Reader { source: ResponseState::Awaited(response), unread: Bytes::new() };
         Ok(Box::new(tokio::io::join(reader, Writer::new(sending))))
     }
 }
@@ -137,7 +137,8 @@ pub(crate) async fn serve(
     let mut connection = builder.handshake::<_, Bytes>(session).await.map_err(lost)?;
     // A client that has gone is no failure, however it went.
     while let Some(Ok((request, respond))) = connection.accept().await {
-        let reader = Reader { source: Source::Open(request.into_body()), unread: Bytes::new() };
+        let reader =
+            Reader { source: ResponseState::Open(request.into_body()), unread: Bytes::new() };
         shoal_spawn::spawn(carry(reader, respond, connect()));
     }
     Ok(())
@@ -206,18 +207,18 @@ fn lost(_: h2::Error) -> io::Error {
 }
 
 struct Reader {
-    source: Source,
+    source: ResponseState,
     unread: Bytes,
 }
 
-enum Source {
+enum ResponseState {
     Awaited(ResponseFuture),
     Open(RecvStream),
     /// The daemon was not reached, for this reason.
     Unreached(String),
 }
 
-impl Source {
+impl ResponseState {
     fn of(response: Response<RecvStream>) -> Self {
         if response.status().is_success() {
             return Self::Open(response.into_body());
@@ -236,11 +237,11 @@ impl AsyncRead for Reader {
         let Self { source, unread } = self.get_mut();
         while unread.is_empty() {
             match source {
-                Source::Awaited(response) => {
+                ResponseState::Awaited(response) => {
                     let response = ready!(Pin::new(response).poll(cx)).map_err(lost)?;
-                    *source = Source::of(response);
+                    *source = ResponseState::of(response);
                 }
-                Source::Open(stream) => {
+                ResponseState::Open(stream) => {
                     let Some(chunk) = ready!(stream.poll_data(cx)) else {
                         return Poll::Ready(Ok(()));
                     };
@@ -248,7 +249,7 @@ impl AsyncRead for Reader {
                     // It fails only on a stream that has ended, which needs no more room.
                     drop(stream.flow_control().release_capacity(unread.len()));
                 }
-                Source::Unreached(cause) => {
+                ResponseState::Unreached(cause) => {
                     return Poll::Ready(Err(io::Error::other(Unreached(cause.clone()))));
                 }
             }

@@ -4,8 +4,8 @@
 
 use super::dial::Dialer;
 use super::pool::Body;
-use super::race::Verdict;
-use super::roster::{Roster, Standing};
+use super::race::AttemptOutcome;
+use super::roster::{ManagerFitness, Roster};
 use crate::error::{CliError, Result};
 use futures_util::future::{Either, select};
 use http_body_util::{BodyExt as _, Limited};
@@ -27,7 +27,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// How long the list may come after the other answer. Without it, the old list stays.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What a [fit](Standing::Fit) manager has told.
+/// What a [fit](ManagerFitness::Fit) manager has told.
 pub(super) enum News {
     Daemon {
         info: Box<SwarmInfo>,
@@ -50,7 +50,7 @@ pub(super) async fn probe(
     dialer: Arc<Dialer>,
     roster: Roster,
     context: String,
-) -> Verdict<Option<News>> {
+) -> AttemptOutcome<Option<News>> {
     if dialer.is_access_port() {
         return probe_port(&dialer).await;
     }
@@ -63,30 +63,32 @@ pub(super) async fn probe(
     let is_alone = roster.others().next().is_none();
     let info = match info {
         Ok(Some(info)) => info.swarm,
-        Ok(None) if is_alone => return Verdict::Fallback(None),
-        Ok(None) => return Verdict::Failed(CliError::refused("it does not say what it is")),
-        Err(error) => return Verdict::Failed(error),
+        Ok(None) if is_alone => return AttemptOutcome::Fallback(None),
+        Ok(None) => return AttemptOutcome::Failed(CliError::refused("it does not say what it is")),
+        Err(error) => return AttemptOutcome::Failed(error),
     };
     match roster.judge(&info) {
-        Standing::Fit => {
+        ManagerFitness::Fit => {
             let listed = tokio::time::timeout(LIST_WAIT_MAX, list).await;
             let managers = listed.ok().and_then(Result::ok).flatten();
-            Verdict::Good(Some(News::Daemon { info: Box::new(info), managers }))
+            AttemptOutcome::Good(Some(News::Daemon { info: Box::new(info), managers }))
         }
-        Standing::Leaderless => Verdict::Fallback(None),
-        Standing::NoManager(_) if is_alone => Verdict::Fallback(None),
-        Standing::NoManager(reason) => Verdict::Failed(CliError::Refused(reason)),
-        Standing::Stranger => Verdict::Failed(CliError::Refused(stranger(&dialer.host, &context))),
+        ManagerFitness::Leaderless => AttemptOutcome::Fallback(None),
+        ManagerFitness::NoManager(_) if is_alone => AttemptOutcome::Fallback(None),
+        ManagerFitness::NoManager(reason) => AttemptOutcome::Failed(CliError::Refused(reason)),
+        ManagerFitness::Stranger => {
+            AttemptOutcome::Failed(CliError::Refused(stranger(&dialer.host, &context)))
+        }
     }
 }
 
 /// The pin has shown the cluster already. A manager that refuses the login or has no leader is a fallback, whose own answers
 /// then tell the user.
-async fn probe_port(dialer: &Dialer) -> Verdict<Option<News>> {
+async fn probe_port(dialer: &Dialer) -> AttemptOutcome<Option<News>> {
     match get::<AccessPort>(dialer, "/shoal/v1/access").await {
-        Ok(Some(port)) => Verdict::Good(Some(News::Port(port.addresses))),
-        Ok(None) => Verdict::Fallback(None),
-        Err(error) => Verdict::Failed(error),
+        Ok(Some(port)) => AttemptOutcome::Good(Some(News::Port(port.addresses))),
+        Ok(None) => AttemptOutcome::Fallback(None),
+        Err(error) => AttemptOutcome::Failed(error),
     }
 }
 

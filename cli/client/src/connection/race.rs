@@ -15,7 +15,7 @@ const HEAD_START: Duration = Duration::from_millis(1_200);
 const GRACE: Duration = Duration::from_millis(1_500);
 
 /// How one attempt has ended.
-pub(super) enum Verdict<T> {
+pub(super) enum AttemptOutcome<T> {
     Good(T),
     /// It will do if no attempt is good.
     Fallback(T),
@@ -31,7 +31,7 @@ pub(super) struct Race<T> {
 
 /// Begins the first attempt at once, and all others when it has failed or has used up its head start.
 pub(super) async fn race<T: Send + 'static>(
-    attempts: Vec<BoxFuture<'static, Verdict<T>>>,
+    attempts: Vec<BoxFuture<'static, AttemptOutcome<T>>>,
 ) -> Race<T> {
     let mut waiting = VecDeque::new();
     for (index, attempt) in attempts.into_iter().enumerate() {
@@ -48,16 +48,18 @@ pub(super) async fn race<T: Send + 'static>(
             None => running.next().await,
         };
         match ended {
-            Some((index, Verdict::Good(found))) => {
+            Some((index, AttemptOutcome::Good(found))) => {
                 return Race { winner: Some((index, found)), ..race };
             }
-            Some((index, Verdict::Fallback(found))) => {
+            Some((index, AttemptOutcome::Fallback(found))) => {
                 give_up = give_up.or(Some(Instant::now() + GRACE));
                 if race.winner.as_ref().is_none_or(|(best, _)| index < *best) {
                     race.winner = Some((index, found));
                 }
             }
-            Some((index, Verdict::Failed(error))) => drop(race.failures.insert(index, error)),
+            Some((index, AttemptOutcome::Failed(error))) => {
+                drop(race.failures.insert(index, error))
+            }
             None if waiting.is_empty() => return race,
             None => {}
         }
@@ -75,9 +77,9 @@ mod tests {
     async fn run(attempts: &[(char, u64)]) -> (Option<usize>, u128) {
         let attempt = |&(letter, millis): &(char, u64)| {
             let verdict = match letter {
-                'g' => Verdict::Good(()),
-                'f' => Verdict::Fallback(()),
-                _ => Verdict::Failed(CliError::refused("no")),
+                'g' => AttemptOutcome::Good(()),
+                'f' => AttemptOutcome::Fallback(()),
+                _ => AttemptOutcome::Failed(CliError::refused("no")),
             };
             async move {
                 tokio::time::sleep(Duration::from_millis(millis)).await;

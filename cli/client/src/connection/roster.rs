@@ -48,7 +48,7 @@ pub(crate) struct Entry {
 
 /// What a daemon that has answered is good for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum ManagerFitness {
     /// A manager of the cluster that reaches a leader.
     Fit,
     /// A manager of the cluster that reaches none. It still tells what it knew last.
@@ -114,20 +114,20 @@ impl Roster {
         }
     }
 
-    pub(crate) fn judge(&self, info: &SwarmInfo) -> Standing {
+    pub(crate) fn judge(&self, info: &SwarmInfo) -> ManagerFitness {
         let is_new = self.cluster_id.is_empty();
         // Without a leader a manager does not name its cluster, but no other cluster has a node of that id.
         let is_known =
             info.node_id == self.node_id || self.managers.iter().any(|one| one.id == info.node_id);
         match &info.cluster {
-            _ if !info.control_available => Standing::NoManager(why_no_manager(info)),
-            Some(cluster) if is_new || cluster.id == self.cluster_id => Standing::Fit,
-            None if is_new || is_known => Standing::Leaderless,
-            _ => Standing::Stranger,
+            _ if !info.control_available => ManagerFitness::NoManager(why_no_manager(info)),
+            Some(cluster) if is_new || cluster.id == self.cluster_id => ManagerFitness::Fit,
+            None if is_new || is_known => ManagerFitness::Leaderless,
+            _ => ManagerFitness::Stranger,
         }
     }
 
-    /// Takes the cluster's id from the answer of a [fit](Standing::Fit) manager at `host`.
+    /// Takes the cluster's id from the answer of a [fit](ManagerFitness::Fit) manager at `host`.
     pub(crate) fn note_answer(&mut self, host: &str, info: &SwarmInfo) {
         if let Some(cluster) = &info.cluster {
             self.cluster_id.clone_from(&cluster.id);
@@ -225,12 +225,12 @@ mod tests {
     #[test]
     fn only_a_manager_of_the_same_cluster_will_do() {
         let roster = learnt("ssh://admin@a", &LABELS);
-        assert_eq!(roster.judge(&info("new", Some("ours"))), Standing::Fit);
-        assert_eq!(roster.judge(&info("b", Some("theirs"))), Standing::Stranger);
-        assert_eq!(roster.judge(&info("b", None)), Standing::Leaderless);
-        assert_eq!(roster.judge(&info("new", None)), Standing::Stranger);
+        assert_eq!(roster.judge(&info("new", Some("ours"))), ManagerFitness::Fit);
+        assert_eq!(roster.judge(&info("b", Some("theirs"))), ManagerFitness::Stranger);
+        assert_eq!(roster.judge(&info("b", None)), ManagerFitness::Leaderless);
+        assert_eq!(roster.judge(&info("new", None)), ManagerFitness::Stranger);
         let demoted = SwarmInfo { control_available: false, ..info("a", None) };
-        assert!(matches!(roster.judge(&demoted), Standing::NoManager(_)));
+        assert!(matches!(roster.judge(&demoted), ManagerFitness::NoManager(_)));
     }
 
     fn learnt(host: &str, labels: &[(&str, &str)]) -> Roster {

@@ -1,7 +1,7 @@
 //! What the server answers to a browser that has logged in. `shoal ui` and the access port share it.
 
 use super::answer::{self, Answer, Failure};
-use super::socket::{Sockets, Source};
+use super::socket::{SocketBackend, Sockets};
 use super::terminal;
 use crate::client::{Call, Client, protocol};
 use crate::commands::stack::deploy_edit;
@@ -126,9 +126,9 @@ pub(super) fn boxed(body: Incoming) -> Body {
     body.map_err(io::Error::other).boxed_unsync()
 }
 
-async fn stream(call: Call) -> Result<Source, Failure> {
+async fn stream(call: Call) -> Result<SocketBackend, Failure> {
     let exit_code = std::future::ready(Ok(None)).boxed();
-    Ok(Source { output: call.followed().await?, input: None, exit_code })
+    Ok(SocketBackend { output: call.followed().await?, input: None, exit_code })
 }
 
 pub(super) async fn read_json<T: DeserializeOwned>(

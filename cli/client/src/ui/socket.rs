@@ -30,7 +30,7 @@ const MESSAGE_BYTES_MAX: usize = 256 << 10;
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// What a web socket leads to, once the daemon has accepted it.
-pub(super) struct Source {
+pub(super) struct SocketBackend {
     pub(super) output: Chunks,
     /// Takes what the page sends. Without it, that is dropped.
     pub(super) input: Option<mpsc::Sender<Bytes>>,
@@ -46,7 +46,7 @@ enum Notice {
     Error(Failure),
 }
 
-type Opening = BoxFuture<'static, Result<Source, Failure>>;
+type Opening = BoxFuture<'static, Result<SocketBackend, Failure>>;
 
 /// Counts the open web sockets.
 pub(super) struct Sockets(Arc<Semaphore>);
@@ -109,7 +109,7 @@ impl Socket {
     /// Returns the exit code. If the page has gone, nobody learns of the result.
     async fn relay(&mut self, mut opening: Opening) -> Result<Option<i32>, Failure> {
         let mut early = Vec::new();
-        let Source { mut output, input, exit_code } = loop {
+        let SocketBackend { mut output, input, exit_code } = loop {
             tokio::select! {
                 source = &mut opening => break source?,
                 data = self.receive(), if early.len() < MESSAGE_BYTES_MAX => match data {

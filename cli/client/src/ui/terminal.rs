@@ -1,7 +1,7 @@
 //! A shell in a task or a container, or the command of a one-off task, for a web socket.
 
 use super::answer::Failure;
-use super::socket::Source;
+use super::socket::SocketBackend;
 use crate::client::Client;
 use crate::commands::container;
 use crate::error::CliError;
@@ -59,7 +59,7 @@ struct Program {
 }
 
 /// Starts the program that `query` asks for.
-pub(super) async fn open(client: Client, query: String) -> Result<Source, Failure> {
+pub(super) async fn open(client: Client, query: String) -> Result<SocketBackend, Failure> {
     let query: TerminalQuery = serde_urlencoded::from_str(&query)
         .map_err(|err| Failure::invalid(format!("invalid query: {err}")))?;
     let command = match &query.command {
@@ -90,7 +90,7 @@ pub(super) async fn open(client: Client, query: String) -> Result<Source, Failur
     let typing = shoal_spawn::spawn(type_in(program.client, program.path, lines, keyboard));
     // While the page is there, typing ends only at a line that makes no sense.
     let output = ReaderStream::new(output).take_until(typing).boxed();
-    Ok(Source { output, input: Some(input), exit_code: program.exit_code })
+    Ok(SocketBackend { output, input: Some(input), exit_code: program.exit_code })
 }
 
 /// Starts a command in a container that runs. `size` has the rows and the columns.

@@ -10,7 +10,7 @@ use shoal_model::control::request::{ReplaceVolumeData, RestoreVolumes};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::restore::{Goal, NamedVolume};
 use shoal_model::volume::status::BackupChoice;
-use shoal_model::volume::{Repository, Source, VolumePolicy, sharing};
+use shoal_model::volume::{DataSource, Repository, VolumePolicy, sharing};
 use shoal_model::{NodeId, Volume, VolumeId, is_named_after};
 
 /// Checks that the caller may change a volume, and returns it with its stack.
@@ -61,11 +61,11 @@ pub(super) fn replace(sight: Sight<'_>, request: &ReplaceVolumeData) -> Result<(
     open(sight, request.volume_id)?;
     refuse_declaration(request.holder_is_off)?;
     match request.source {
-        Source::Holder | Source::Copy | Source::Empty => Ok(()),
-        Source::Backup { .. } => Err(needs_admin(
+        DataSource::Holder | DataSource::Copy | DataSource::Empty => Ok(()),
+        DataSource::Backup { .. } => Err(needs_admin(
             "unlike `shoal volume restore`, this request does not check whose backup it restores",
         )),
-        Source::Local(_) => Err(needs_admin("it takes data from the disk of a node")),
+        DataSource::Local(_) => Err(needs_admin("it takes data from the disk of a node")),
     }
 }
 

@@ -4,7 +4,7 @@ use super::sight::{Sight, needs_admin};
 use super::volumes;
 use crate::Failure;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::{RecordedStack, Volume};
 use shoal_store::Entity;
 
@@ -56,9 +56,9 @@ fn volume_change(sight: Sight<'_>, volume: &Volume) -> Result<(), Failure> {
         stored.and_then(|stored| stored.status.operation.as_ref()).map(|before| before.id);
     let begun = volume.status.operation.as_ref().filter(|operation| Some(operation.id) != running);
     match begun.map(|operation| &operation.source) {
-        Some(Source::Backup { choice, .. }) => volumes::check_restore(sight, stack, choice),
-        Some(Source::Local(_)) => Err(beyond_stacks()),
-        Some(Source::Holder | Source::Copy | Source::Empty) | None => Ok(()),
+        Some(DataSource::Backup { choice, .. }) => volumes::check_restore(sight, stack, choice),
+        Some(DataSource::Local(_)) => Err(beyond_stacks()),
+        Some(DataSource::Holder | DataSource::Copy | DataSource::Empty) | None => Ok(()),
     }
 }
 

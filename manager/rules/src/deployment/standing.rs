@@ -3,7 +3,7 @@
 use super::steps::is_one_off;
 use crate::rollback;
 use crate::task::serves;
-use shoal_model::control::{Running, Standing};
+use shoal_model::control::{Running, VersionStanding};
 use shoal_model::service::UpdateState;
 use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
 use shoal_model::{Service, ServiceMode, Timestamp, level};
@@ -16,7 +16,7 @@ pub(super) fn of(
     stack: &Stack,
     member: &Member,
     now: Timestamp,
-) -> Option<Standing> {
+) -> Option<VersionStanding> {
     let is_wanted = stack.current.state == DeploymentState::Failed
         || stack.current.is_rolled_back
         || stack.undecided_canary().is_some();
@@ -37,7 +37,7 @@ pub(super) fn of(
         Some(name) => format!("{note}, with the previous data of secret `{name}`"),
         None => note,
     };
-    Some(Standing { runs, note })
+    Some(VersionStanding { runs, note })
 }
 
 /// Whether an update or a rollback has failed after it had stopped all old tasks. A new task that crashes seems to serve

@@ -4,7 +4,7 @@
 //! it. So it never moves back by itself, and never to nowhere.
 
 use super::members::is_ingress_node;
-use shoal_model::entrance::{Entrance, Standing};
+use shoal_model::entrance::{Entrance, NodeStanding};
 use shoal_model::floating::{FloatingAddress, FloatingProblem, Mover, Obstacle, Role};
 use shoal_model::quote::Quote;
 use shoal_model::{Availability, Node, NodeId, Timestamp};
@@ -207,7 +207,7 @@ fn is_unfit(stored: &FloatingAddress, known: &Knowledge, id: NodeId) -> bool {
 
 fn has_failed(state: &State, entrance: &Entrance, id: NodeId) -> bool {
     match entrance.members.get(&id) {
-        Some(member) => member.standing == Standing::Failed,
+        Some(member) => member.standing == NodeStanding::Failed,
         None => state.node(id).is_none_or(|node| node.is_down()),
     }
 }

@@ -29,10 +29,10 @@ fn a_new_address_waits_for_a_free_link_and_goes_to_a_node_that_does_not_lead() {
 #[test]
 fn an_address_leaves_a_failed_node_at_once_and_does_not_return() {
     let mut world = World::settled(Mover::Link { interface: None });
-    world.stand(2, Standing::Failed);
+    world.stand(2, NodeStanding::Failed);
     assert_eq!(world.step().holder, Some(id(3)));
     assert_eq!(world.role(3), Role::Hold { is_contested: true });
-    world.stand(2, Standing::Serving);
+    world.stand(2, NodeStanding::Serving);
     world.obey();
     assert_eq!((world.step().holder, world.role(3)), (Some(id(3)), HOLD));
 }
@@ -44,7 +44,7 @@ fn an_address_stays_if_nobody_serves_or_only_the_holders_daemon_is_silent() {
     assert_eq!(world.step().holder, Some(id(2)));
     world.answer(2, HOLD, Some(RIVAL));
     assert_eq!(world.step().holder, Some(id(2)));
-    (1..=3).for_each(|number| world.stand(number, Standing::Failed));
+    (1..=3).for_each(|number| world.stand(number, NodeStanding::Failed));
     world.obey();
     let next = world.step();
     assert_eq!((next.holder, next.problem), (Some(id(2)), Some(FloatingProblem::NoNode)));
@@ -61,7 +61,7 @@ fn a_holder_without_its_link_gives_way_to_a_node_that_has_one() {
 #[test]
 fn a_node_that_leaves_hands_over_and_keeps_the_address_until_the_provider_has_moved_it() {
     let mut world = World::settled(Mover::Hook { url: "http://hook.test".into(), secret: None });
-    world.stand(2, Standing::Leaving);
+    world.stand(2, NodeStanding::Leaving);
     assert_eq!((world.step().holder, world.role(2)), (Some(id(2)), Role::HandOver));
     assert!(is_moving_from(&world.entrance, id(2)));
     world.obey();
@@ -81,7 +81,7 @@ fn a_node_that_leaves_hands_over_and_keeps_the_address_until_the_provider_has_mo
 #[test]
 fn a_holder_that_has_not_been_heard_lately_still_gets_the_chance_to_hand_over() {
     let mut world = World::settled(Mover::Link { interface: None });
-    world.stand(2, Standing::Leaving);
+    world.stand(2, NodeStanding::Leaving);
     world.known.answers.remove(&id(2));
     assert_eq!((world.step().holder, world.role(2)), (Some(id(2)), Role::HandOver));
     for missed_hand_overs in 0..HAND_OVER_TRIES {
@@ -100,7 +100,7 @@ fn a_node_without_a_server_at_hetzner_is_named_and_is_no_standby() {
     let problem = FloatingProblem::Obstacle { node_id: id(3), obstacle: Obstacle::NoLink };
     assert!(!loses_visitors(&world.state, &world.entrance, &next));
     assert_eq!((next.able, next.problem), (BTreeSet::from([id(1), id(2)]), Some(problem)));
-    world.stand(2, Standing::Failed);
+    world.stand(2, NodeStanding::Failed);
     assert_eq!(world.step().holder, Some(id(1)));
 }
 
@@ -149,7 +149,7 @@ impl World {
         entrance.floating.insert(ADDRESS, FloatingAddress::new(mover));
         let known = Knowledge { leader: Some(id(1)), ..Knowledge::default() };
         let mut world = Self { state, entrance, known, hands_over: false };
-        (1..=3).for_each(|number| world.stand(number, Standing::Serving));
+        (1..=3).for_each(|number| world.stand(number, NodeStanding::Serving));
         world
     }
 
@@ -165,7 +165,7 @@ impl World {
         world
     }
 
-    fn stand(&mut self, number: u128, standing: Standing) {
+    fn stand(&mut self, number: u128, standing: NodeStanding) {
         let member = newcomer(standing, Timestamp(1));
         self.entrance.members.insert(id(number), member);
     }

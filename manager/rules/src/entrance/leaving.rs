@@ -2,7 +2,7 @@
 
 use super::floating::is_moving_from;
 use crate::records::{self, sends_visitors_to};
-use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, Standing};
+use shoal_model::entrance::{Awaited, Entrance, LeaveProgress, Member, NodeStanding};
 use shoal_model::floating::FloatingAddress;
 use shoal_model::{NodeId, Timestamp};
 use shoal_store::State;
@@ -17,10 +17,10 @@ pub fn progress(
     let Some(node) = state.node(node_id) else { return LeaveProgress::Left };
     let departure = entrance.departures.get(&node_id);
     let (awaited, since) = match (entrance.members.get(&node_id), departure) {
-        (Some(member), Some(departure)) if member.standing < Standing::Leaving => {
+        (Some(member), Some(departure)) if member.standing < NodeStanding::Leaving => {
             (Some(Awaited::Checks), departure.since)
         }
-        (Some(member), None) if member.standing == Standing::Serving => {
+        (Some(member), None) if member.standing == NodeStanding::Serving => {
             (Some(Awaited::Checks), node.meta.updated_at)
         }
         (None, Some(departure)) if entrance.members.is_empty() && has_routes(state) => {
@@ -28,7 +28,7 @@ pub fn progress(
         }
         (None, _) => return LeaveProgress::Left,
         // Waiting would save no visitor.
-        (Some(member), _) if member.standing == Standing::Failed => return LeaveProgress::Left,
+        (Some(member), _) if member.standing == NodeStanding::Failed => return LeaveProgress::Left,
         (Some(_), _) if entrance.in_service().contains(&node_id) => return LeaveProgress::Last,
         (Some(member), _) => (awaited(state, entrance, node_id, now), member.since),
     };
@@ -96,11 +96,11 @@ fn is_in_records(state: &State, entrance: &Entrance, node_id: NodeId) -> bool {
 /// Whether the node has returned from its last absence so far that the next one can leave.
 pub fn is_settled(entrance: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
     let is_back = |member: &Member| match member.standing {
-        Standing::Serving => !is_balancer_behind(entrance, member, now),
-        Standing::Drained | Standing::Blocked => {
+        NodeStanding::Serving => !is_balancer_behind(entrance, member, now),
+        NodeStanding::Drained | NodeStanding::Blocked => {
             !(entrance.in_service().contains(&node_id) && is_balancer_behind(entrance, member, now))
         }
-        Standing::Recovering | Standing::Leaving | Standing::Failed => false,
+        NodeStanding::Recovering | NodeStanding::Leaving | NodeStanding::Failed => false,
     };
     !entrance.departures.contains_key(&node_id)
         && entrance.members.get(&node_id).is_none_or(is_back)

@@ -1,6 +1,6 @@
 //! Which nodes run a proxy, and whether the leader checks them.
 
-use shoal_model::entrance::{Fault, Member, Standing};
+use shoal_model::entrance::{Fault, Member, NodeStanding};
 use shoal_model::ingress::INGRESS_LABEL;
 use shoal_model::{Availability, Node, NodeId, NodeRole, Timestamp};
 use shoal_store::{State, role_now};
@@ -32,8 +32,9 @@ pub fn is_out_of_service(state: &State, node: &Node) -> bool {
         let in_service = entrance.in_service();
         return !in_service.is_empty() && !in_service.contains(&node.id);
     }
-    let is_serving = |other: &Node| is_ingress_node(other) && unchecked(other) == Standing::Serving;
-    at_rest(node) == Standing::Drained && state.nodes().any(|other| is_serving(other))
+    let is_serving =
+        |other: &Node| is_ingress_node(other) && unchecked(other) == NodeStanding::Serving;
+    at_rest(node) == NodeStanding::Drained && state.nodes().any(|other| is_serving(other))
 }
 
 /// Whether anything follows the set of nodes in service. Only then does the leader check the proxies, and keep
@@ -63,25 +64,25 @@ pub fn assumed(state: &State) -> BTreeMap<NodeId, Member> {
 }
 
 /// The standing of a node whose proxy is taken to serve.
-pub fn unchecked(node: &Node) -> Standing {
+pub fn unchecked(node: &Node) -> NodeStanding {
     if node.is_down() {
-        Standing::Failed
+        NodeStanding::Failed
     } else if node.is_shutting_down() {
-        Standing::Leaving
+        NodeStanding::Leaving
     } else {
         at_rest(node)
     }
 }
 
 /// The standing of a node with which nothing is wrong.
-pub(super) fn at_rest(node: &Node) -> Standing {
+pub(super) fn at_rest(node: &Node) -> NodeStanding {
     match node.spec.availability {
-        Availability::Drain => Standing::Drained,
-        Availability::Active | Availability::Pause => Standing::Serving,
+        Availability::Drain => NodeStanding::Drained,
+        Availability::Active | Availability::Pause => NodeStanding::Serving,
     }
 }
 
-pub(super) fn newcomer(standing: Standing, now: Timestamp) -> Member {
+pub(super) fn newcomer(standing: NodeStanding, now: Timestamp) -> Member {
     Member {
         standing,
         since: now,

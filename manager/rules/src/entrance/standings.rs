@@ -2,7 +2,7 @@
 
 use super::leaving::progress;
 use super::members::{assumed, at_rest, is_followed, is_ingress_node, newcomer, runs_proxy};
-use shoal_model::entrance::{Entrance, Fault, LeaveProgress, Member, Standing};
+use shoal_model::entrance::{Entrance, Fault, LeaveProgress, Member, NodeStanding};
 use shoal_model::{Node, NodeId, Timestamp};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ pub fn settle(
 /// Whether a node that is no longer an ingress node must keep its proxy, because visitors still come.
 fn is_still_needed(state: &State, stored: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
     let Some(member) = stored.members.get(&node_id) else { return false };
-    if member.standing < Standing::Leaving {
+    if member.standing < NodeStanding::Leaving {
         return true;
     }
     match progress(state, stored, node_id, now) {
@@ -123,33 +123,33 @@ fn next_member(
     now: Timestamp,
 ) -> Member {
     let was = old.map(|old| old.standing);
-    let mut member = old.cloned().unwrap_or_else(|| newcomer(Standing::Serving, now));
+    let mut member = old.cloned().unwrap_or_else(|| newcomer(NodeStanding::Serving, now));
     member.fault = match evidence.verdict {
         _ if node.is_down() => Some(Fault::NodeDown),
         Some(ProxyVerdict::Fails(fault)) => Some(fault),
         Some(ProxyVerdict::Serves) => None,
         None => member.fault,
     };
-    if was.is_some_and(|was| was != Standing::Failed) && member.fault.is_some() {
+    if was.is_some_and(|was| was != NodeStanding::Failed) && member.fault.is_some() {
         count_failure(&mut member, is_leaving, now);
     }
-    if matches!(was, Some(Standing::Failed | Standing::Leaving))
+    if matches!(was, Some(NodeStanding::Failed | NodeStanding::Leaving))
         && member.fault.is_none()
         && !is_leaving
     {
-        let failures = if was == Some(Standing::Failed) { member.failures } else { 0 };
+        let failures = if was == Some(NodeStanding::Failed) { member.failures } else { 0 };
         member.steady_at = now.plus(recovery(failures));
     }
     // A clock that was set back must not keep a node out for longer than any recovery lasts.
     let is_recovering = now < member.steady_at && member.steady_at.since(now) <= RECOVERY_MAX;
     member.standing = if member.fault.is_some() {
-        Standing::Failed
+        NodeStanding::Failed
     } else if is_leaving {
-        Standing::Leaving
-    } else if evidence.is_blocked.unwrap_or(was == Some(Standing::Blocked)) {
-        Standing::Blocked
+        NodeStanding::Leaving
+    } else if evidence.is_blocked.unwrap_or(was == Some(NodeStanding::Blocked)) {
+        NodeStanding::Blocked
     } else if is_recovering {
-        Standing::Recovering
+        NodeStanding::Recovering
     } else {
         at_rest(node)
     };

@@ -6,7 +6,7 @@ use crate::volumes::failover::{self, Failover};
 use crate::volumes::placement::mates;
 use shoal_model::control::{HeldVolume, Pin, Replacement, Rescue};
 use shoal_model::spec::MountKind;
-use shoal_model::volume::place::Place;
+use shoal_model::volume::place::RepositoryLocation;
 use shoal_model::{Node, NodeId, Timestamp, Volume};
 use shoal_scheduler::constraint::{self, Key, Operator};
 use shoal_store::State;
@@ -134,7 +134,8 @@ fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
     let mut notes = Vec::new();
     for volume in held.iter().filter_map(|held| state.volume(held.id)) {
         if let Some(policy) = &volume.policy.backup
-            && let Ok(Place::Folder(path)) = Place::parse(&policy.repository.location)
+            && let Ok(RepositoryLocation::Folder(path)) =
+                RepositoryLocation::parse(&policy.repository.location)
         {
             notes.push(format!(
                 "the backups of {} are in the folder {path}, which the new machine must have too",

@@ -3,7 +3,7 @@
 use shoal_model::NodeId;
 use shoal_model::dns_name::{RecordSettings, Target};
 use shoal_model::dns_record::{Record, RecordData};
-use shoal_model::entrance::{Entrance, Standing};
+use shoal_model::entrance::{Entrance, NodeStanding};
 use shoal_model::floating::FloatingAddress;
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -43,7 +43,7 @@ fn target_of(entrance: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Target {
 /// An address that is on its way to another node stays in the records. One that is stuck yields to the nodes' own.
 fn is_reliable(entrance: &Entrance, floating: &FloatingAddress) -> bool {
     let holder = floating.holder.and_then(|id| entrance.members.get(&id));
-    let has_failed = holder.is_some_and(|member| member.standing == Standing::Failed);
+    let has_failed = holder.is_some_and(|member| member.standing == NodeStanding::Failed);
     let is_stuck = floating.problem.is_some() && (has_failed || !floating.is_settled);
     !floating.is_removed && !is_stuck
 }
@@ -64,7 +64,7 @@ fn target_of_nodes(entrance: &Entrance) -> Target {
     let ipv4_of = |id: NodeId| entrance.addresses_of(id).find(IpAddr::is_ipv4);
     let ipv6_of = |id: NodeId| entrance.addresses_of(id).find(IpAddr::is_ipv6);
     let stays = |id: NodeId| {
-        entrance.members.get(&id).is_some_and(|member| member.standing < Standing::Leaving)
+        entrance.members.get(&id).is_some_and(|member| member.standing < NodeStanding::Leaving)
     };
     let ipv4_nodes = entrance.in_service_among(|id| ipv4_of(id).is_some());
     let ipv4_stays = ipv4_nodes.iter().any(|id| stays(*id));
@@ -101,17 +101,17 @@ pub fn leads_here(state: &State, wildcard: &str, records: &[Record]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Standing::{Drained, Failed, Leaving, Serving};
+    use NodeStanding::{Drained, Failed, Leaving, Serving};
     use shoal_model::Timestamp;
     use shoal_model::entrance::Member;
     use shoal_model::floating::{FloatingProblem, Mover};
 
-    fn check(nodes: &[(Standing, &str)], expected: &str) {
+    fn check(nodes: &[(NodeStanding, &str)], expected: &str) {
         assert_eq!(shown(&entrance_of(nodes), false), expected, "{nodes:?}");
     }
 
     /// Each node is a standing and its addresses.
-    fn entrance_of(nodes: &[(Standing, &str)]) -> Entrance {
+    fn entrance_of(nodes: &[(NodeStanding, &str)]) -> Entrance {
         let mut entrance = Entrance::default();
         for (number, (standing, addresses)) in (1..).zip(nodes) {
             let id = NodeId::from_bits(number);

@@ -2,7 +2,7 @@
 
 use crate::Failure;
 use shoal_model::Timestamp;
-use shoal_model::certificate::{Challenge, Source};
+use shoal_model::certificate::{CertificateSource, Challenge};
 use shoal_model::command::{Object, StoreAction};
 use shoal_store::State;
 
@@ -11,12 +11,12 @@ pub fn renewal(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAct
     let found =
         state.certificate_by_name(name).filter(|certificate| certificate.unused_since.is_none());
     let mut certificate = found.ok_or_else(|| Failure::not_found("certificate", name))?.clone();
-    if let Source::Secret(secret) = &certificate.source {
+    if let CertificateSource::Secret(secret) = &certificate.source {
         return Err(Failure::precondition(format!(
             "the certificate of `{name}` comes from the secret `{secret}`: update that"
         )));
     }
-    if let Source::Wildcard(wildcard) = &certificate.source {
+    if let CertificateSource::Wildcard(wildcard) = &certificate.source {
         return Err(Failure::precondition(format!(
             "`{name}` has the certificate of `{wildcard}`: renew that"
         )));

@@ -10,7 +10,7 @@ use crate::{Failure, IdSource, validate};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{AdoptVolume, ReplaceVolumeData};
 use shoal_model::volume::found::LocalData;
-use shoal_model::volume::{Operation, Source};
+use shoal_model::volume::{DataSource, Operation};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -76,7 +76,7 @@ pub fn adoption(
     let as_replacement = ReplaceVolumeData {
         volume_id: volume.id,
         id: request.id,
-        source: Source::Local(request.data.clone()),
+        source: DataSource::Local(request.data.clone()),
         target: Some(node.id),
         holder_is_off: request.holder_is_off,
         force: request.force,
@@ -100,7 +100,7 @@ pub fn adoption(
         begin(
             state,
             member,
-            Operation { is_holder_off, ..operation(id, Source::Local(data), node.id, now) },
+            Operation { is_holder_off, ..operation(id, DataSource::Local(data), node.id, now) },
         )
     });
     begun.collect()
@@ -158,7 +158,7 @@ fn creation(
         return Err(AdoptionError::NameTaken { node: node.display_name() });
     }
     volume.status.operation =
-        Some(operation(request.id, Source::Local(request.data.clone()), node.id, now));
+        Some(operation(request.id, DataSource::Local(request.data.clone()), node.id, now));
     volume.status.awaits_data = true;
     Ok(StoreAction::Create(Object::Volume(Box::new(volume))))
 }

@@ -13,7 +13,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ReplaceVolumeData, RestoreNewVolume};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::status::BackupChoice;
-use shoal_model::volume::{Layout, Operation, Repository, Source, Step};
+use shoal_model::volume::{DataSource, Layout, Operation, Repository, Step};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, VolumeId};
 use shoal_store::State;
 use std::cmp::Reverse;
@@ -80,15 +80,17 @@ pub fn replacement(
         return Ok(Vec::new());
     }
     check_free(state, volume)?;
-    if let Source::Backup { repository, choice } = source {
+    if let DataSource::Backup { repository, choice } = source {
         check_backup(state, repository, choice)?;
     }
     let verb = match source {
-        Source::Holder => "move",
-        Source::Copy => "fail over",
-        Source::Backup { .. } => "restore",
-        Source::Empty => "reset",
-        Source::Local(_) => return Err(Failure::invalid("an adoption has a request of its own")),
+        DataSource::Holder => "move",
+        DataSource::Copy => "fail over",
+        DataSource::Backup { .. } => "restore",
+        DataSource::Empty => "reset",
+        DataSource::Local(_) => {
+            return Err(Failure::invalid("an adoption has a request of its own"));
+        }
     };
     let refusal = |why: ReplaceError| {
         Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name))
@@ -106,7 +108,7 @@ pub fn replacement(
         check_stamps(state, member, request).map_err(refusal)?;
         begin(state, member, Operation { is_holder_off, ..operation })
     };
-    if let Some(node) = state.node(target).filter(|_| *source == Source::Copy) {
+    if let Some(node) = state.node(target).filter(|_| *source == DataSource::Copy) {
         let failover = failover::plan(state, volume, node, is_holder_off);
         let parts = failover.parts.iter();
         return parts
@@ -114,7 +116,7 @@ pub fn replacement(
             .collect();
     }
     others.retain(|other| {
-        *source == Source::Holder && target != volume.node_id && other.node_id == volume.node_id
+        *source == DataSource::Holder && target != volume.node_id && other.node_id == volume.node_id
     });
     let all = others.into_iter().chain([volume]);
     all.map(|member| begun(member, operation(id_of(member), source.clone(), target, now))).collect()
@@ -128,7 +130,7 @@ pub(super) fn begin(
 ) -> Result<StoreAction, Failure> {
     check_free(state, volume)?;
     let next_epoch =
-        stamps::next_epoch(state, volume).filter(|_| operation.source != Source::Holder);
+        stamps::next_epoch(state, volume).filter(|_| operation.source != DataSource::Holder);
     let mut volume = volume.clone();
     volume.status.operation = Some(Operation { next_epoch, ..operation });
     volume.status.problem = None;
@@ -144,8 +146,8 @@ pub(super) fn check_stamps(
     let Some(warning) = stamps::warning(state, volume) else { return Ok(()) };
     let is_accepted = match request.source {
         // A move loses nothing, but needs a holder that the leader can trust.
-        Source::Holder => volume.status.doubt.is_none(),
-        Source::Local(_) => {
+        DataSource::Holder => volume.status.doubt.is_none(),
+        DataSource::Local(_) => {
             request.force || request.holder_is_off || stamps::awaited(state).next().is_none()
         }
         _ => request.force || (request.holder_is_off && !warning.is_conflict),
@@ -153,11 +155,12 @@ pub(super) fn check_stamps(
     if is_accepted {
         return Ok(());
     }
-    if let (Source::Local(_), Some(node)) = (&request.source, stamps::awaited(state).next()) {
+    if let (DataSource::Local(_), Some(node)) = (&request.source, stamps::awaited(state).next()) {
         let name = node.display_name();
         return Err(ReplaceError::AwaitedNode { name });
     }
-    let or = if request.source == Source::Holder { "" } else { "; `--force` goes on all the same" };
+    let or =
+        if request.source == DataSource::Holder { "" } else { "; `--force` goes on all the same" };
     Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or })
 }
 
@@ -199,16 +202,16 @@ pub(super) fn check_holder(
     let name = &volume.name;
     let lacks_data = is_missing || volume.status.awaits_data;
     if let Some(warning) = stamps::warning(state, volume)
-        .filter(|_| request.source == Source::Holder && volume.is_closed())
+        .filter(|_| request.source == DataSource::Holder && volume.is_closed())
     {
         return Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or: "" });
     }
     if state.ready_node(volume.node_id).is_some() {
         return match request.source {
-            Source::Holder if lacks_data || !volume.materialized => {
+            DataSource::Holder if lacks_data || !volume.materialized => {
                 Err(ReplaceError::NoData { node })
             }
-            Source::Copy if !lacks_data => {
+            DataSource::Copy if !lacks_data => {
                 Err(ReplaceError::HolderIsNewer { node, name: name.clone() })
             }
             _ if request.holder_is_off && !lacks_data => Err(ReplaceError::HolderAnswers { node }),
@@ -216,7 +219,7 @@ pub(super) fn check_holder(
         };
     }
     let holder = state.node(volume.node_id).map(|node| &**node);
-    if request.source == Source::Holder {
+    if request.source == DataSource::Holder {
         let is_ambiguous =
             state.volumes().any(|other| other.name == *name && other.id != volume.id);
         let way_out = shoal_scheduler::way_out(volume, holder, is_ambiguous);
@@ -246,7 +249,7 @@ fn choose_target(
         state.ready_node(node.id).ok_or_else(|| UnfitNode::Silent { node: name() })?;
         check_storage(state, volume, node)?;
         match request.source {
-            Source::Holder if node.id != volume.node_id => {
+            DataSource::Holder if node.id != volume.node_id => {
                 let along = companions
                     .iter()
                     .copied()
@@ -257,15 +260,15 @@ fn choose_target(
                 })?;
                 Ok(())
             }
-            Source::Holder
+            DataSource::Holder
                 if volume.status.layout == Layout::Btrfs || !volume.policy.needs_snapshots() =>
             {
                 Err(ReplaceError::AlreadyThere { name: name() })
             }
-            Source::Copy if copy_on(node).is_none() => {
+            DataSource::Copy if copy_on(node).is_none() => {
                 Err(ReplaceError::NoCopyOnNode { name: name() })
             }
-            Source::Copy if !request.force => {
+            DataSource::Copy if !request.force => {
                 check_whole(node).map_err(|why| ReplaceError::NotWhole { why: Box::new(why) })
             }
             _ => Ok(()),
@@ -274,25 +277,25 @@ fn choose_target(
     if let Some(id) = request.target {
         return check(state.node(id).ok_or(ReplaceError::UnknownNode { id })?).map(|()| id);
     }
-    if request.source == Source::Copy && volume.whole_copies().next().is_none() {
+    if request.source == DataSource::Copy && volume.whole_copies().next().is_none() {
         let name = &volume.name;
         let flag = if request.holder_is_off { " --node-is-off" } else { "" };
         return Err(ReplaceError::NoWholeCopy { name: name.clone(), flag });
     }
     let nodes = state.nodes().map(|node| &**node).filter(|node| match request.source {
-        Source::Holder => node.id != volume.node_id,
-        Source::Copy => copy_on(node).is_some(),
-        Source::Backup { .. } | Source::Empty | Source::Local(_) => {
+        DataSource::Holder => node.id != volume.node_id,
+        DataSource::Copy => copy_on(node).is_some(),
+        DataSource::Backup { .. } | DataSource::Empty | DataSource::Local(_) => {
             node.id == volume.node_id || state.ready_node(volume.node_id).is_none()
         }
     });
     let nodes: Vec<&Node> = nodes.collect();
     let best = nodes.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
-        let copy_rank = volume.copy_rank(node.id).filter(|_| request.source == Source::Copy);
-        let is_whole = request.source == Source::Copy && check_whole(node).is_ok();
-        let is_sound = request.source == Source::Copy && plan(node).damaged().is_none();
+        let copy_rank = volume.copy_rank(node.id).filter(|_| request.source == DataSource::Copy);
+        let is_whole = request.source == DataSource::Copy && check_whole(node).is_ok();
+        let is_sound = request.source == DataSource::Copy && plan(node).damaged().is_none();
         let lacks_programs = lacks_programs(volume, &request.source, node);
-        let can_get_data = !(lacks_programs && matches!(request.source, Source::Backup { .. }));
+        let can_get_data = !(lacks_programs && matches!(request.source, DataSource::Backup { .. }));
         let fit = (
             can_get_data,
             is_whole,
@@ -386,7 +389,7 @@ pub fn creation(
             ))
         })?;
     let mut volume = Volume::new(*volume_id, name.clone(), node.id);
-    let source = Source::Backup { repository: repository.clone(), choice: choice.clone() };
+    let source = DataSource::Backup { repository: repository.clone(), choice: choice.clone() };
     volume.status.operation = Some(operation(*id, source, node.id, now));
     volume.status.awaits_data = true;
     let removals = failed.iter().map(|it| StoreAction::Remove {
@@ -400,8 +403,8 @@ pub fn creation(
 fn restored_from(volume: &Volume) -> Option<VolumeId> {
     let last = volume.status.last_operation.as_ref().map(|operation| &operation.source);
     match volume.status.operation.as_ref().map(|operation| &operation.source).or(last)? {
-        Source::Backup { choice, .. } => choice.volume_id,
-        Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
+        DataSource::Backup { choice, .. } => choice.volume_id,
+        DataSource::Holder | DataSource::Copy | DataSource::Empty | DataSource::Local(_) => None,
     }
 }
 

@@ -11,7 +11,7 @@ use shoal_model::control::request::{
     RehearseVolume, ReplaceVolumeData, RestoreNewVolume, RestoreVolumes,
 };
 use shoal_model::rpc::ErrorCode;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::volume::rehearsal::Rehearsal;
 use shoal_model::volume::restore::{
     Decision, Goal, LISTED_BACKUPS_MAX, ListKey, NamedVolume, Pick,
@@ -187,7 +187,7 @@ fn settled(state: &State, request: &RestoreVolumes, target: Member<'_>) -> Optio
     let volume = target.volume?;
     let running = volume.status.operation.as_ref();
     if let Some(operation) =
-        running.filter(|operation| matches!(operation.source, Source::Backup { .. }))
+        running.filter(|operation| matches!(operation.source, DataSource::Backup { .. }))
     {
         return Some(Outcome { decisions: vec![begun(volume, operation.id)], notes: Vec::new() });
     }
@@ -235,7 +235,7 @@ fn begin(
         let restore = ReplaceVolumeData {
             volume_id,
             id,
-            source: Source::Backup { repository, choice },
+            source: DataSource::Backup { repository, choice },
             target: Some(node_id),
             holder_is_off: request.holder_is_off,
             force: request.force,

@@ -2,7 +2,7 @@
 
 use super::{Invalid, ensure, labels, list_bound, no_nul};
 use crate::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count};
-use shoal_model::certificate::{SECRET_LABEL, Source};
+use shoal_model::certificate::{CertificateSource, SECRET_LABEL};
 use shoal_model::container::Signal;
 use shoal_model::secret::{
     OnChange, SecretKind, SecretRef, SecretSpec, TASK_FILES_BYTES_MAX, TASK_VARIABLES_BYTES_MAX,
@@ -44,7 +44,7 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
             "readers see the data of a config: put the certificate and its key in a secret"
                 .to_owned()
         })?;
-        Site::from_bundle(data, Source::Secret(name.clone())).map_err(|why| {
+        Site::from_bundle(data, CertificateSource::Secret(name.clone())).map_err(|why| {
             Invalid::new(
                 "Data",
                 format!("secret `{name}` has the label `{SECRET_LABEL}`, but {why}"),

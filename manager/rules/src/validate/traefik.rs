@@ -6,7 +6,7 @@ use shoal_model::secret::SecretKind;
 use shoal_model::traefik::TraefikSettings;
 use shoal_model::{ClusterSpec, Secret, ServiceSpec};
 use shoal_store::State;
-use shoal_traefik::{Conflict, Contested, Source};
+use shoal_traefik::{Conflict, Contested, Definitions};
 
 /// The most items of each list in the settings, and the most bytes of an item.
 const ITEMS_MAX: usize = 64;
@@ -87,12 +87,14 @@ pub fn traefik_settings(state: &State, settings: &TraefikSettings) -> Result<(),
 /// [`Invalid`] with the reason.
 pub(crate) fn traefik_file(config: &Secret) -> Result<(), Invalid> {
     let name = &config.spec.name;
-    Source::of_file(name, &config.spec.labels, &config.newest.data.0).map(drop).map_err(|why| {
-        Invalid::new(
-            "Shoal.TraefikConfigs",
-            format!("config `{name}` is no file of Traefik: {why}"),
-        )
-    })
+    Definitions::of_file(name, &config.spec.labels, &config.newest.data.0).map(drop).map_err(
+        |why| {
+            Invalid::new(
+                "Shoal.TraefikConfigs",
+                format!("config `{name}` is no file of Traefik: {why}"),
+            )
+        },
+    )
 }
 
 /// The conflicts between labels, or between labels and routes, that `spec` would bring to its service.

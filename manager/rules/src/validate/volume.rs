@@ -3,7 +3,7 @@
 use super::{Invalid, ensure, names, no_nul};
 use shoal_model::ServiceSpec;
 use shoal_model::spec::MountKind;
-use shoal_model::volume::place::Place;
+use shoal_model::volume::place::RepositoryLocation;
 use shoal_model::volume::policy::COPIES_MAX;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{BackupPolicy, CopyPolicy, Snapshots, VolumePolicy};
@@ -88,7 +88,8 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
         size_bytes_min: _,
     } = policy;
     check_period(&format!("{field}.CheckEvery"), *check_every)?;
-    Place::parse(&repository.location).map_err(|why| Invalid::new(format!("{field}.To"), why))?;
+    RepositoryLocation::parse(&repository.location)
+        .map_err(|why| Invalid::new(format!("{field}.To"), why))?;
     if let Some(schedule) = schedule {
         let field = format!("{field}.Schedule");
         short(&field, &schedule.times)?;

@@ -4,7 +4,7 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::volume::found::Doubt;
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::{Backups, Failure, Outcome};
-use shoal_model::volume::{Fate, Layout, Operation, Snapshots, Source, Step, VolumePolicy};
+use shoal_model::volume::{DataSource, Fate, Layout, Operation, Snapshots, Step, VolumePolicy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, level};
 use shoal_store::State;
 
@@ -16,7 +16,7 @@ pub fn update(volume: Volume) -> StoreAction {
 /// An operation at its first step, whose holder answers.
 pub const fn operation(
     id: OperationId,
-    source: Source,
+    source: DataSource,
     target: NodeId,
     now: Timestamp,
 ) -> Operation {
@@ -38,16 +38,16 @@ pub const fn operation(
 pub fn operation_name(volume: &Volume, operation: &Operation) -> &'static str {
     let earlier = volume.status.former.last().filter(|_| operation.step == Step::Activating);
     match operation.source {
-        Source::Holder
+        DataSource::Holder
             if operation.target == earlier.map_or(volume.node_id, |earlier| earlier.node_id) =>
         {
             "conversion"
         }
-        Source::Holder => "move",
-        Source::Copy => "failover",
-        Source::Backup { .. } => "restore",
-        Source::Empty => "reset",
-        Source::Local(_) => "adoption",
+        DataSource::Holder => "move",
+        DataSource::Copy => "failover",
+        DataSource::Backup { .. } => "restore",
+        DataSource::Empty => "reset",
+        DataSource::Local(_) => "adoption",
     }
 }
 
@@ -168,7 +168,7 @@ pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: boo
     if old.copies != new.copies || old.snapshots != new.snapshots {
         status.problem = None;
         // A conversion waits after the last one, but need not wait with other settings.
-        status.last_operation.take_if(|operation| operation.source == Source::Holder);
+        status.last_operation.take_if(|operation| operation.source == DataSource::Holder);
     }
     if new.copies.is_none() {
         status.copies.clear();

@@ -3,7 +3,7 @@
 //! A repository's list is hostile. Without the user's word, only a backup from the cluster's own record is taken.
 
 use shoal_model::volume::feed::ListedBackup;
-use shoal_model::volume::history::{BackupHistory, Judged, KnownBackup, Standing};
+use shoal_model::volume::history::{BackupHistory, Judged, KnownBackup, SnapshotStanding};
 use shoal_model::volume::restore::Pick;
 use shoal_model::{OperationId, Timestamp, Volume};
 use std::cmp::Reverse;
@@ -74,12 +74,13 @@ impl<'a> Candidates<'a> {
 
     /// Whether any of the snapshots claims to be of this very volume.
     pub(crate) fn has_own(&self) -> bool {
-        self.judged.iter().any(|entry| entry.standing != Standing::Foreign)
+        self.judged.iter().any(|entry| entry.standing != SnapshotStanding::Foreign)
     }
 
     /// The last backup of another volume of this name that made none after `created_at`, as one that was removed or lost.
     pub(crate) fn predecessor(&self, created_at: Timestamp) -> Option<&Judged<'a>> {
-        let foreign = || self.judged.iter().filter(|entry| entry.standing == Standing::Foreign);
+        let foreign =
+            || self.judged.iter().filter(|entry| entry.standing == SnapshotStanding::Foreign);
         let later = foreign().filter(|entry| entry.at > created_at);
         let living: BTreeSet<_> = later.map(|entry| entry.backup.volume_id).collect();
         foreign().find(|entry| !living.contains(&entry.backup.volume_id))
@@ -87,7 +88,9 @@ impl<'a> Candidates<'a> {
 
     /// The newest backup of another volume of this name, of the time that the user has asked for.
     pub(crate) fn newest_foreign(&self, criteria: &Criteria<'_>) -> Option<Judged<'a>> {
-        self.in_range(criteria).into_iter().find(|entry| entry.standing == Standing::Foreign)
+        self.in_range(criteria)
+            .into_iter()
+            .find(|entry| entry.standing == SnapshotStanding::Foreign)
     }
 
     /// The backups that may be taken, the best first. There is at least one.
@@ -134,7 +137,7 @@ impl<'a> Candidates<'a> {
             return Some(self.listing(reason, &shown, criteria));
         };
         let best = *self.acceptable(criteria).first().filter(|_| *criteria.pick != Pick::Known)?;
-        shown.retain(|entry| entry.standing == Standing::Unrecorded && entry.at > best.at);
+        shown.retain(|entry| entry.standing == SnapshotStanding::Unrecorded && entry.at > best.at);
         let reason = if shown.is_empty() {
             let lost = lost_backup(history, &best, criteria)?;
             let id = short(&lost.snapshot);
@@ -152,9 +155,9 @@ impl<'a> Candidates<'a> {
     pub(crate) fn beside(&self, other: &Judged<'_>, criteria: &Criteria<'_>) -> Option<Judged<'a>> {
         let instant = other.backup.instant?;
         let worst = match (&self.history, criteria.pick) {
-            (None, _) => Standing::Foreign,
-            (Some(_), Pick::Newest) => other.standing.max(Standing::Unrecorded),
-            (Some(_), _) => other.standing.max(Standing::Older),
+            (None, _) => SnapshotStanding::Foreign,
+            (Some(_), Pick::Newest) => other.standing.max(SnapshotStanding::Unrecorded),
+            (Some(_), _) => other.standing.max(SnapshotStanding::Older),
         };
         let same = self.judged.iter().filter(|entry| entry.backup.instant == Some(instant));
         let standing =
@@ -184,14 +187,16 @@ impl<'a> Candidates<'a> {
 
     fn acceptable(&self, criteria: &Criteria<'_>) -> Vec<Judged<'a>> {
         let mut found = self.in_range(criteria);
-        found.retain(|entry| entry.standing == Standing::Known || !criteria.is_future(entry));
+        found.retain(|entry| {
+            entry.standing == SnapshotStanding::Known || !criteria.is_future(entry)
+        });
         if self.history.is_none() {
             let newest = found.first().map(|entry| entry.backup.volume_id);
             found.retain(|entry| Some(entry.backup.volume_id) == newest);
         } else if *criteria.pick == Pick::Newest {
-            found.retain(|entry| entry.standing <= Standing::Unrecorded);
+            found.retain(|entry| entry.standing <= SnapshotStanding::Unrecorded);
         } else {
-            found.retain(|entry| entry.standing <= Standing::Older);
+            found.retain(|entry| entry.standing <= SnapshotStanding::Older);
             // The leader's order holds even if the clock of a holder was wrong.
             found.sort_by_key(|entry| Reverse(entry.index));
         }
@@ -204,11 +209,13 @@ impl<'a> Candidates<'a> {
             let ListedBackup { snapshot, host, volume_id, .. } = entry.backup;
             let id = volume_id.map_or("no id".to_owned(), |id| id.to_string());
             let remark = match entry.standing {
-                Standing::Known => "known to the cluster".to_owned(),
-                Standing::Older => "from before the cluster's record".to_owned(),
-                Standing::Unrecorded => "not in the cluster's record".to_owned(),
-                Standing::Foreign if self.history.is_some() => format!("of another volume ({id})"),
-                Standing::Foreign => format!("of volume {id}"),
+                SnapshotStanding::Known => "known to the cluster".to_owned(),
+                SnapshotStanding::Older => "from before the cluster's record".to_owned(),
+                SnapshotStanding::Unrecorded => "not in the cluster's record".to_owned(),
+                SnapshotStanding::Foreign if self.history.is_some() => {
+                    format!("of another volume ({id})")
+                }
+                SnapshotStanding::Foreign => format!("of volume {id}"),
             };
             let future = if criteria.is_future(entry) { ", from the future" } else { "" };
             text += &format!(

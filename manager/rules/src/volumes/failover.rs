@@ -11,7 +11,7 @@ use shoal_model::error::{ReportedError, escaped};
 use shoal_model::sentence;
 use shoal_model::sentence::{Sentence, ToSentence};
 use shoal_model::spec::OnPartition;
-use shoal_model::volume::{Operation, Source};
+use shoal_model::volume::{DataSource, Operation};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, fence};
 use shoal_store::State;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Failover<'a> {
 #[derive(Debug)]
 pub struct Part<'a> {
     pub volume: &'a Volume,
-    source: Source,
+    source: DataSource,
     /// The snapshot that its group has in common.
     snapshot: Option<u128>,
     /// The time of the copy, if it gets one.
@@ -192,7 +192,7 @@ impl Failover<'_> {
 
     /// The first volume that would go on with a damaged copy.
     pub fn damaged(&self) -> Option<&Volume> {
-        let copied = self.parts.iter().filter(|part| part.source == Source::Copy);
+        let copied = self.parts.iter().filter(|part| part.source == DataSource::Copy);
         copied
             .map(|part| part.volume)
             .find(|volume| volume.status.damaged_copies.contains(&self.target))
@@ -258,15 +258,15 @@ fn part<'a>(
     check_storage(state, volume, node)?;
     let copy = volume.whole_copy_on(node.id).filter(|_| !can_move);
     let source = match copy {
-        Some(_) => Source::Copy,
-        None if can_move => Source::Holder,
+        Some(_) => DataSource::Copy,
+        None if can_move => DataSource::Holder,
         None if volume.policy.copies.is_some() => {
             return Err(NoFailover::NoCopyOnNode { name: name.clone(), node: node.display_name() });
         }
-        None if volume.policy.apart => Source::Empty,
+        None if volume.policy.apart => DataSource::Empty,
         None => return Err(lacks_copies(volume)),
     };
-    let instant = instant(state, volume, node.id).filter(|_| source == Source::Copy);
+    let instant = instant(state, volume, node.id).filter(|_| source == DataSource::Copy);
     let as_of = instant.map(|(_, as_of)| as_of).or(copy.and_then(|copy| copy.as_of));
     Ok(Part { volume, source, snapshot: instant.map(|(snapshot, _)| snapshot), as_of })
 }

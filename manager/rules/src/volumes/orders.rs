@@ -2,8 +2,8 @@
 
 use super::{commands, rehearsal};
 use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};
-use shoal_model::volume::place::{Place, is_same_place};
-use shoal_model::volume::{Repository, Source, Step, VolumePolicy};
+use shoal_model::volume::place::{RepositoryLocation, is_same_place};
+use shoal_model::volume::{DataSource, Repository, Step, VolumePolicy};
 use shoal_model::{NodeId, Volume, level};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -36,8 +36,9 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         .filter(|operation| operation.target == node_id && operation.step == Step::Staging)
         .map(|operation| &operation.source)
     {
-        Some(Source::Backup { repository, .. }) => Some(repository),
-        Some(Source::Holder | Source::Copy | Source::Empty | Source::Local(_)) | None => None,
+        Some(DataSource::Backup { repository, .. }) => Some(repository),
+        Some(DataSource::Holder | DataSource::Copy | DataSource::Empty | DataSource::Local(_))
+        | None => None,
     };
     // The commands of a backup may hold passwords.
     let mut sent = Volume { declared: VolumePolicy::default(), ..volume.clone() };
@@ -84,6 +85,6 @@ fn is_first_at(state: &State, volume: &Volume, location: &str) -> bool {
                 .is_some_and(|repository| is_same_place(&repository.location, location))
             && state.node(other.node_id).is_some_and(|node| !node.is_down())
     };
-    matches!(Place::parse(location), Ok(Place::Folder(_)))
+    matches!(RepositoryLocation::parse(location), Ok(RepositoryLocation::Folder(_)))
         || !state.volumes().any(|volume| is_before(volume))
 }

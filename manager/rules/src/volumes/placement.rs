@@ -4,7 +4,7 @@ use shoal_model::node::DiskShortage;
 use shoal_model::sentence;
 use shoal_model::sentence::{Sentence, ToSentence};
 use shoal_model::volume::programs::{MissingProgram, lacking_package};
-use shoal_model::volume::{BtrfsSupport, Source};
+use shoal_model::volume::{BtrfsSupport, DataSource};
 use shoal_model::{Node, NodeId, Volume};
 use shoal_store::{Misfit, State, check_relation, check_room, slot_of};
 use std::collections::BTreeSet;
@@ -273,11 +273,11 @@ pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
 }
 
 /// Whether the node is known to lack a program that it needs to get the data from `source`, or to back the volume up.
-pub fn lacks_programs(volume: &Volume, source: &Source, node: &Node) -> bool {
+pub fn lacks_programs(volume: &Volume, source: &DataSource, node: &Node) -> bool {
     let written = volume.policy.backup.as_ref().map(|policy| &policy.repository);
     let read = match source {
-        Source::Backup { repository, .. } => Some(repository),
-        Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
+        DataSource::Backup { repository, .. } => Some(repository),
+        DataSource::Holder | DataSource::Copy | DataSource::Empty | DataSource::Local(_) => None,
     };
     written
         .into_iter()

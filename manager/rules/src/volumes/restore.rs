@@ -4,10 +4,10 @@ use super::choice::{Candidates, Criteria, Objection, short, time};
 use super::group::{self, OTHERS_MAX};
 use shoal_model::control::request::RestoreVolumes;
 use shoal_model::volume::feed::ListedBackup;
-use shoal_model::volume::history::{Judged, Standing};
+use shoal_model::volume::history::{Judged, SnapshotStanding};
 use shoal_model::volume::place::is_same_place;
 use shoal_model::volume::restore::{Goal, ListKey, Pick};
-use shoal_model::volume::{Repository, Source};
+use shoal_model::volume::{DataSource, Repository};
 use shoal_model::{Timestamp, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -388,9 +388,9 @@ impl<'a> Planner<'a> {
         left_out: Vec<Member<'a>>,
     ) -> Plan<'a> {
         let doubt = match entry.standing {
-            Standing::Known => None,
-            Standing::Older => Some("is from before the cluster's record of backups"),
-            Standing::Unrecorded | Standing::Foreign => {
+            SnapshotStanding::Known => None,
+            SnapshotStanding::Older => Some("is from before the cluster's record of backups"),
+            SnapshotStanding::Unrecorded | SnapshotStanding::Foreign => {
                 Some("is not in the cluster's record of backups")
             }
         };
@@ -410,7 +410,7 @@ impl<'a> Planner<'a> {
         let is_chosen = matches!(self.request.pick, Pick::Snapshot(_));
         let candidates = self.candidates(member, &self.request.repository).ok();
         let Some((volume, candidates)) = member.volume.zip(candidates) else { return Vec::new() };
-        if is_chosen || entry.standing == Standing::Foreign {
+        if is_chosen || entry.standing == SnapshotStanding::Foreign {
             return Vec::new();
         }
         let earlier = candidates.predecessor(volume.meta.created_at);
@@ -436,7 +436,7 @@ impl<'a> Planner<'a> {
     fn replaced_data_note(&self, member: Member<'a>, entry: &Judged<'a>) -> Option<String> {
         let last =
             member.volume?.status.last_operation.as_ref().filter(|last| last.error.is_none())?;
-        let Source::Backup { choice, .. } = &last.source else { return None };
+        let DataSource::Backup { choice, .. } = &last.source else { return None };
         let restored =
             choice.snapshot.as_deref().filter(|id| !entry.backup.snapshot.starts_with(id))?;
         let is_chosen =
@@ -483,7 +483,7 @@ pub(crate) enum SplitsGroup {
 pub(crate) fn check_alone(
     state: &State,
     volume: &Volume,
-    source: &Source,
+    source: &DataSource,
 ) -> Result<(), SplitsGroup> {
     let others = group::others(state, volume);
     if others.is_empty() {
@@ -491,9 +491,9 @@ pub(crate) fn check_alone(
     }
     let names = quoted(others.iter().map(|other| other.name.as_str()));
     match source {
-        Source::Backup { .. } => Err(SplitsGroup::Restore { names }),
-        Source::Empty => Err(SplitsGroup::Reset { names }),
-        Source::Holder | Source::Copy | Source::Local(_) => Ok(()),
+        DataSource::Backup { .. } => Err(SplitsGroup::Restore { names }),
+        DataSource::Empty => Err(SplitsGroup::Reset { names }),
+        DataSource::Holder | DataSource::Copy | DataSource::Local(_) => Ok(()),
     }
 }
 

@@ -5,7 +5,7 @@ use super::{objects, plan};
 use crate::context::Context;
 use crate::runner::{Jobs, Reconciler};
 use futures_util::FutureExt as _;
-use shoal_model::certificate::{Certificate, Source};
+use shoal_model::certificate::{Certificate, CertificateSource};
 use shoal_model::route::RouteTls;
 use shoal_model::{CertificateId, Timestamp};
 use shoal_rules::{IdSource, Moment, Pass, records};
@@ -141,12 +141,12 @@ impl CertificateController {
     fn start_due(&mut self, state: &State, now: Timestamp, pass: &mut Pass) {
         let changed_at = plan::settings_changed_at(state);
         let settings = state.issuers().map(|issuers| issuers.settings.clone()).unwrap_or_default();
-        let source = Source::Acme(settings.directory().to_owned());
+        let source = CertificateSource::Acme(settings.directory().to_owned());
         let instant = Instant::now();
         self.pauses.retain(|_, until| instant < *until);
         let mut due: Vec<(Work, Timestamp, &Certificate)> = Vec::new();
         for certificate in state.certificates() {
-            let is_shared = matches!(certificate.source, Source::Wildcard(_));
+            let is_shared = matches!(certificate.source, CertificateSource::Wildcard(_));
             if !(certificate.source == source || is_shared)
                 || self.attempts.contains(certificate.id)
             {

@@ -2,7 +2,7 @@
 
 use super::settings::issuers_write;
 use super::{plan, wildcard};
-use shoal_model::certificate::{AcmeSettings, Certificate, Issued, Issuers, Source};
+use shoal_model::certificate::{AcmeSettings, Certificate, CertificateSource, Issued, Issuers};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{CertificateId, Meta, Timestamp, Version, level};
 use shoal_rules::{IdSource, Pass};
@@ -29,7 +29,7 @@ pub(super) fn align(
         }
         let stored = state.certificate_by_name(host);
         let (source, given) = supply(state, hosts, own, &issuers.settings, host, now);
-        let is_due = source == Source::Local
+        let is_due = source == CertificateSource::Local
             && stored.is_none_or(|certificate| plan::due_at(certificate) <= now);
         let needs_temporary = source.is_ordered()
             && given.is_none()
@@ -40,7 +40,7 @@ pub(super) fn align(
             && !(is_due || needs_temporary)
             && (given.is_none() || stored.issued == given)
         {
-            if source == Source::Local {
+            if source == CertificateSource::Local {
                 pass.wake_after(plan::due_at(stored).since(now));
             }
             continue;
@@ -50,7 +50,7 @@ pub(super) fn align(
             next.supersede(given, now);
         } else if needs_temporary {
             next.temporary = Some(site::temporary(host, now)?);
-        } else if next.source == Source::Local {
+        } else if next.source == CertificateSource::Local {
             if let (None, Some(cluster)) = (&issuers.local_root, state.cluster()) {
                 issuers.local_root = Some(site::local_root(cluster.id, now)?);
                 pass.actions.push(issuers_write(issuers.clone()));
@@ -78,7 +78,7 @@ fn supply(
     settings: &AcmeSettings,
     host: &str,
     now: Timestamp,
-) -> (Source, Option<Issued>) {
+) -> (CertificateSource, Option<Issued>) {
     let own = plan::best_own(own, host, now);
     let source = plan::source_of(host, own, settings);
     // Ingress nodes have the key of a wildcard, so the access port orders its own.
@@ -91,17 +91,17 @@ fn supply(
     let shared = state.certificate_by_name(&name);
     let is_relied_on = wildcard::is_relied_on(shared, stored, settings, now);
     let copy = shared.and_then(|shared| wildcard::copy(shared, stored, is_relied_on, now));
-    (if is_relied_on { Source::Wildcard(name) } else { source }, copy)
+    (if is_relied_on { CertificateSource::Wildcard(name) } else { source }, copy)
 }
 
 /// The object of a host that a route needs. With a new source it keeps what it serves, and forgets its order.
 fn with_source(
     stored: Option<&Certificate>,
     host: &str,
-    source: Source,
+    source: CertificateSource,
     ids: &dyn IdSource,
 ) -> Certificate {
-    let is_shared = |source: &Source| matches!(source, Source::Wildcard(_));
+    let is_shared = |source: &CertificateSource| matches!(source, CertificateSource::Wildcard(_));
     match stored {
         Some(stored) if stored.source == source => {
             Certificate { unused_since: None, ..stored.clone() }
@@ -136,8 +136,10 @@ fn with_source(
 /// nothing new.
 fn retire(certificate: &Certificate, now: Timestamp, pass: &mut Pass) {
     const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
-    let ordered =
-        certificate.issued.as_ref().filter(|issued| matches!(issued.source, Source::Acme(_)));
+    let ordered = certificate
+        .issued
+        .as_ref()
+        .filter(|issued| matches!(issued.source, CertificateSource::Acme(_)));
     let kept_until = ordered.map(|issued| issued.not_after).unwrap_or_default();
     let kept_until = kept_until.max(certificate.ordered_at.plus(DAY));
     let revoking = certificate.unused_since.filter(|_| !certificate.exposed.is_empty());

@@ -1,7 +1,7 @@
 //! What each certificate needs, and when. These functions do no I/O.
 
 use shoal_model::certificate::{
-    AcmeSettings, Certificate, Issued, SECRET_LABEL, Source, Trouble, covers, is_private,
+    AcmeSettings, Certificate, CertificateSource, Issued, SECRET_LABEL, Trouble, covers, is_private,
 };
 use shoal_model::error::printable;
 use shoal_model::secret::SecretKind;
@@ -44,7 +44,11 @@ pub(super) fn is_offered(secret: &Secret) -> bool {
 /// The certificates in secrets.
 pub(super) fn own_certificates(state: &State) -> Vec<Site> {
     let read = |secret: &Secret| {
-        Site::from_bundle(&secret.newest.data.0, Source::Secret(secret.spec.name.clone())).ok()
+        Site::from_bundle(
+            &secret.newest.data.0,
+            CertificateSource::Secret(secret.spec.name.clone()),
+        )
+        .ok()
     };
     state.secrets().filter(|it| is_offered(it)).filter_map(|secret| read(secret)).collect()
 }
@@ -56,11 +60,15 @@ pub(super) fn best_own<'a>(own: &'a [Site], host: &str, now: Timestamp) -> Optio
 }
 
 /// Where the certificate of a host comes from.
-pub(super) fn source_of(host: &str, own: Option<&Issued>, settings: &AcmeSettings) -> Source {
+pub(super) fn source_of(
+    host: &str,
+    own: Option<&Issued>,
+    settings: &AcmeSettings,
+) -> CertificateSource {
     match own {
         Some(own) => own.source.clone(),
-        None if is_private(host) => Source::Local,
-        None => Source::Acme(settings.directory().to_owned()),
+        None if is_private(host) => CertificateSource::Local,
+        None => CertificateSource::Acme(settings.directory().to_owned()),
     }
 }
 
@@ -182,7 +190,7 @@ pub(super) mod tests {
             id: CertificateId::from_bits(1),
             meta: Meta::default(),
             name: "shop.example.com".to_owned(),
-            source: Source::Acme("a".to_owned()),
+            source: CertificateSource::Acme("a".to_owned()),
             issued: None,
             order: None,
             orders: 0,

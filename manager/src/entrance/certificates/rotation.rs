@@ -12,7 +12,7 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use shoal_http::Trust;
 use shoal_model::Timestamp;
 use shoal_model::certificate::{
-    Account, Certificate, EXPOSED_MAX, Issued, Issuers, KeyKind, Source,
+    Account, Certificate, CertificateSource, EXPOSED_MAX, Issued, Issuers, KeyKind,
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::{chain, printable};
@@ -40,7 +40,7 @@ pub(crate) async fn rotate(
     match kind {
         KeyKind::Account => rotate_account(context, state).await,
         KeyKind::Sites => {
-            expose_all(context, |source| !matches!(source, Source::Secret(_))).await?;
+            expose_all(context, |source| !matches!(source, CertificateSource::Secret(_))).await?;
             Ok([own_certificates(state), left_behind(state, context.clock.now())].concat())
         }
         KeyKind::LocalRoot => rotate_local_root(context, state).await,
@@ -49,7 +49,8 @@ pub(crate) async fn rotate(
 
 /// A warning for each host that has a secret's certificate now, while one that was ordered for it has not expired.
 fn left_behind(state: &State, now: Timestamp) -> Vec<String> {
-    let own = state.certificates().filter(|stored| matches!(stored.source, Source::Secret(_)));
+    let own =
+        state.certificates().filter(|stored| matches!(stored.source, CertificateSource::Secret(_)));
     let warnings = own.filter_map(|stored| {
         let end = stored.superseded.iter().map(|earlier| earlier.not_after).max()?;
         (now < end).then(|| {
@@ -94,8 +95,10 @@ fn check_formers(state: &State, kind: KeyKind) -> Result<(), FormerManager> {
 /// A warning for each secret whose certificate is served.
 fn own_certificates(state: &State) -> Vec<String> {
     let secrets = state.certificates().filter_map(|certificate| match &certificate.source {
-        Source::Secret(name) => Some(name),
-        Source::Acme(_) | Source::Local | Source::Wildcard(_) => None,
+        CertificateSource::Secret(name) => Some(name),
+        CertificateSource::Acme(_) | CertificateSource::Local | CertificateSource::Wildcard(_) => {
+            None
+        }
     });
     let warning = |name| {
         format!(
@@ -120,12 +123,15 @@ async fn rotate_local_root(context: &Context, state: &State) -> Result<Vec<Strin
         Ok((vec![issuers_write(issuers)], vec![warning.to_owned()]))
     };
     let warnings = context.propose_decided(state, decide).await?;
-    expose_all(context, |source| *source == Source::Local).await?;
+    expose_all(context, |source| *source == CertificateSource::Local).await?;
     Ok(warnings)
 }
 
 /// Marks the certificates from these sources as exposed.
-async fn expose_all(context: &Context, is_meant: fn(&Source) -> bool) -> Result<(), Failure> {
+async fn expose_all(
+    context: &Context,
+    is_meant: fn(&CertificateSource) -> bool,
+) -> Result<(), Failure> {
     let now = context.clock.now();
     let state = context.fresh_view().await?;
     let ids: Vec<_> = state.certificates().map(|certificate| certificate.id).collect();
@@ -149,7 +155,7 @@ fn exposed(stored: &Certificate, now: Timestamp) -> Certificate {
     let earlier = certificate.superseded.drain(..).filter(|earlier| now < earlier.not_after);
     certificate.exposed.extend(earlier.map(|earlier| earlier.der));
     // A copy is replaced and revoked together with the wildcard's own certificate.
-    let is_copy = |issued: &Issued| matches!(issued.source, Source::Wildcard(_));
+    let is_copy = |issued: &Issued| matches!(issued.source, CertificateSource::Wildcard(_));
     if let Some(issued) = certificate.issued.as_mut().filter(|issued| !is_copy(issued)) {
         issued.renew_at = issued.renew_at.min(now);
         let leaf = issued.chain_der.first().filter(|leaf| !stored.exposed.contains(leaf));

@@ -5,7 +5,7 @@
 
 use super::plan;
 use shoal_model::Timestamp;
-use shoal_model::certificate::{AcmeSettings, Certificate, Issued, Source, Trouble};
+use shoal_model::certificate::{AcmeSettings, Certificate, CertificateSource, Issued, Trouble};
 use std::time::Duration;
 
 /// A host waits for a wildcard's first certificate through this many orders. Later ones come only after pauses.
@@ -30,7 +30,7 @@ pub(super) fn is_relied_on(
     settings: &AcmeSettings,
     now: Timestamp,
 ) -> bool {
-    let source = Source::Acme(settings.directory().to_owned());
+    let source = CertificateSource::Acme(settings.directory().to_owned());
     let has_own = host.filter(|host| host.source == source).is_some_and(|host| {
         now < plan::due_at(host) || (host.order.is_some() && host.trouble.is_none())
     });
@@ -62,7 +62,7 @@ pub(super) fn copy(
     let issued = wildcard.issued.as_ref()?;
     let is_good = issued.source == wildcard.source && now < issued.not_after;
     let has_none = host.is_none_or(|host| host.issued.is_none());
-    let source = Source::Wildcard(wildcard.name.clone());
+    let source = CertificateSource::Wildcard(wildcard.name.clone());
     (has_none || (is_relied_on && is_good)).then(|| Issued { source, ..issued.clone() })
 }
 

@@ -7,7 +7,7 @@ use crate::loops::conditions::ConditionLoop;
 use crate::runner::Reconciler as _;
 use parking_lot::Mutex;
 use shoal_model::access::{Access, Grant, Role};
-use shoal_model::certificate::{Certificate, Source, Trouble};
+use shoal_model::certificate::{Certificate, CertificateSource, Trouble};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::condition::{Cause, Condition, ConditionKind, Severity, Subject};
 use shoal_model::ingress::Outage;
@@ -139,7 +139,7 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
                 id: CertificateId::from_bits(1),
                 meta: Meta::default(),
                 name: host.to_owned(),
-                source: Source::Local,
+                source: CertificateSource::Local,
                 issued: None,
                 order: None,
                 orders: 1,

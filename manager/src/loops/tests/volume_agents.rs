@@ -9,7 +9,7 @@ use shoal_model::error::ReportedError;
 use shoal_model::volume::checks::{CheckVerdict, Share};
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::MadeBackup;
-use shoal_model::volume::{Fate, Layout, Operation, Source, Step};
+use shoal_model::volume::{DataSource, Fate, Layout, Operation, Step};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
 use shoal_rules::volumes::orders::orders;
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,16 +158,19 @@ impl World {
         if operation.step == Step::Activating {
             let (_, row) = disk.staged.take()?;
             let newest = self.volume_agents.newest.insert(volume.id, row).unwrap_or(0);
-            assert!(operation.source != Source::Holder || row == newest, "a move has lost rows");
+            assert!(
+                operation.source != DataSource::Holder || row == newest,
+                "a move has lost rows"
+            );
             (disk.live, disk.layout) = (Some((volume.epoch, row)), volume.wanted_layout());
             return None;
         }
         let row = match operation.source {
             _ if self.volume_agents.broken.contains(&operation.target) => None,
-            Source::Holder => {
+            DataSource::Holder => {
                 Some(self.row_on_holder(volume).or((!volume.materialized).then_some(0))?)
             }
-            Source::Copy => {
+            DataSource::Copy => {
                 let is_chosen =
                     |at: Timestamp| operation.snapshot.is_none_or(|id| id == snapshot_id(at));
                 let chosen =
@@ -175,9 +178,9 @@ impl World {
                 self.volume_agents.promoted.extend(chosen.map(|(at, _)| (volume.id, at)));
                 chosen.map(|(_, row)| row)
             }
-            Source::Backup { .. } => self.volume_agents.backups.last().copied(),
-            Source::Empty => Some(0),
-            Source::Local(_) => None,
+            DataSource::Backup { .. } => self.volume_agents.backups.last().copied(),
+            DataSource::Empty => Some(0),
+            DataSource::Local(_) => None,
         };
         let Some(row) = row else { return Some(Progress::Failed("it is broken".to_owned())) };
         disk.staged = Some((operation.id, row));

@@ -8,7 +8,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use shoal_model::Volume;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use std::collections::BTreeSet;
 
 const SEEDS: u64 = 24;
@@ -79,11 +79,11 @@ fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
         );
         seen.extend(after.status.last_operation.map(|operation| match operation.source {
             _ if operation.error.is_some() => "given up",
-            Source::Holder => "move",
-            Source::Copy => "failover",
-            Source::Backup { .. } => "restore",
-            Source::Empty => "reset",
-            Source::Local(_) => "adoption",
+            DataSource::Holder => "move",
+            DataSource::Copy => "failover",
+            DataSource::Backup { .. } => "restore",
+            DataSource::Empty => "reset",
+            DataSource::Local(_) => "adoption",
         }));
     }
     NODES.iter().for_each(|node| attempt(&mut world, &format!("heal {node}")));

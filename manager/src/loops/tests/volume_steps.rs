@@ -11,7 +11,7 @@ use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{
-    BackupPolicy, BtrfsSupport, CopyPolicy, Repository, Retention, Source, VolumePolicy,
+    BackupPolicy, BtrfsSupport, CopyPolicy, DataSource, Repository, Retention, VolumePolicy,
 };
 use shoal_model::zone::Zone;
 use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
@@ -94,10 +94,10 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
             let node = &node[..node.len() - usize::from(force)];
             let volume = find(world, name);
             let source = match *word {
-                "move" => Source::Holder,
-                "failover" => Source::Copy,
-                "restore" => Source::Backup { repository: repository(), choice: choice() },
-                _ => Source::Empty,
+                "move" => DataSource::Holder,
+                "failover" => DataSource::Copy,
+                "restore" => DataSource::Backup { repository: repository(), choice: choice() },
+                _ => DataSource::Empty,
             };
             let is_sure = node != ["unsure"];
             let target = node.first().filter(|_| is_sure).map(|name| world.node(name));

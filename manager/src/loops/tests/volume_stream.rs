@@ -6,7 +6,7 @@ use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::{Held, Progress, VolumeOrders, VolumeReport};
-use shoal_model::volume::{Source, Step};
+use shoal_model::volume::{DataSource, Step};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, testing};
 use shoal_store::Store;
 use shoal_store::consensus::Consensus as _;
@@ -88,8 +88,12 @@ async fn leader() -> Context {
     let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
     let mut volume =
         Volume { materialized: true, ..Volume::new(VOLUME, "data".to_owned(), HOLDER) };
-    volume.status.operation =
-        Some(shoal_rules::volumes::changes::operation(MOVE, Source::Holder, TARGET, Timestamp(1)));
+    volume.status.operation = Some(shoal_rules::volumes::changes::operation(
+        MOVE,
+        DataSource::Holder,
+        TARGET,
+        Timestamp(1),
+    ));
     let nodes =
         [HOLDER, TARGET, STRANGER].map(|id| Object::Node(Box::new(testing::ready_node(id))));
     let objects = nodes.into_iter().chain([Object::Volume(Box::new(volume))]);

@@ -5,7 +5,7 @@ use super::inputs::Inputs;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::error::ReportedError;
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};
-use shoal_model::volume::{BackupPolicy, Repository, Source};
+use shoal_model::volume::{BackupPolicy, DataSource, Repository};
 use shoal_model::{OperationId, Timestamp, Volume, level};
 use shoal_rules::task::in_rotation;
 use shoal_rules::volumes::changes::{backed_up_with, fail_backup, update};
@@ -205,7 +205,8 @@ fn time_after_restore(
     let replaced_at = status.history_began_at;
     let is_untried = status.backups.last_success.as_ref()?.at < replaced_at
         && status.backups.last_failure.as_ref().is_none_or(|failure| failure.at <= replaced_at);
-    let is_reset = status.last_operation.as_ref().is_some_and(|last| last.source == Source::Empty);
+    let is_reset =
+        status.last_operation.as_ref().is_some_and(|last| last.source == DataSource::Empty);
     let is_due = is_untried && !is_reset && status.operation.is_none();
     (is_due && settled_at(inputs, volume, policy).is_some())
         .then(|| replaced_at.plus(RESTORED_WAIT))

@@ -4,7 +4,7 @@
 use super::backups::{is_possible, outcome};
 use super::inputs::Inputs;
 use shoal_model::volume::checks::{CheckRecord, Checks};
-use shoal_model::volume::place::{Place, is_same_place};
+use shoal_model::volume::place::{RepositoryLocation, is_same_place};
 use shoal_model::{Timestamp, Volume, level};
 use shoal_rules::Pass;
 use shoal_store::State;
@@ -47,7 +47,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
 /// The other volumes that are backed up to the same repository. Each node may have a folder of its own at one path.
 pub(super) fn sharers<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let Some(own) = location(volume) else { return Vec::new() };
-    let is_folder = matches!(Place::parse(own), Ok(Place::Folder(_)));
+    let is_folder = matches!(RepositoryLocation::parse(own), Ok(RepositoryLocation::Folder(_)));
     let sharing = state.volumes().filter(|other| {
         other.id != volume.id
             && (!is_folder || other.node_id == volume.node_id)

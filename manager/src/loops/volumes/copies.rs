@@ -3,7 +3,7 @@
 
 use super::inputs::Inputs;
 use shoal_model::volume::status::StandbyCopy;
-use shoal_model::volume::{Layout, Source};
+use shoal_model::volume::{DataSource, Layout};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
 use shoal_rules::Pass;
 use shoal_rules::task::placement_admits;
@@ -74,8 +74,11 @@ fn convert(
     pass: &mut Pass,
 ) -> Result<(), CopiesProblem> {
     check_layout(volume, holder)?;
-    if let Some(last) =
-        volume.status.last_operation.as_ref().filter(|operation| operation.source == Source::Holder)
+    if let Some(last) = volume
+        .status
+        .last_operation
+        .as_ref()
+        .filter(|operation| operation.source == DataSource::Holder)
     {
         let wait =
             if last.stopped_for.is_zero() { CONVERSION_RETRY } else { CONVERSION_RETRY_AFTER_STOP };
@@ -91,7 +94,7 @@ fn convert(
         }
     }
     volume.status.operation =
-        Some(operation(inputs.new_id(), Source::Holder, holder.id, inputs.now));
+        Some(operation(inputs.new_id(), DataSource::Holder, holder.id, inputs.now));
     Ok(())
 }
 
@@ -127,7 +130,7 @@ fn choose(
         able.sort_by_cached_key(|(node, _)| {
             // After a failover the backups have to go on there.
             let mut all = others.iter().copied().chain([&*volume]);
-            let ends_backups = all.any(|member| lacks_programs(member, &Source::Copy, node));
+            let ends_backups = all.any(|member| lacks_programs(member, &DataSource::Copy, node));
             (!meeting.contains(&node.id), ends_backups, rank(inputs.state, &others, node))
         });
         let new = able.iter().map(|(node, _)| StandbyCopy {

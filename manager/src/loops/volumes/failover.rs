@@ -3,7 +3,7 @@
 
 use super::inputs::Inputs;
 use shoal_model::spec::OnPartition;
-use shoal_model::volume::{Operation, Source};
+use shoal_model::volume::{DataSource, Operation};
 use shoal_model::{Task, TaskState, Volume, VolumeId};
 use shoal_rules::Pass;
 use shoal_rules::orchestrator::{DownNodes, NodePresence};
@@ -96,7 +96,7 @@ fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
         .status
         .last_operation
         .iter()
-        .filter(|operation| operation.source == Source::Copy && operation.error.is_some());
+        .filter(|operation| operation.source == DataSource::Copy && operation.error.is_some());
     let left = fences
         .chain(failed.map(|operation| RETRY.saturating_sub(inputs.moment.age(operation.at))))
         .max();

@@ -1,7 +1,7 @@
 //! Keeps the record of the backups that a volume has made, against which a restore checks a repository.
 
 use super::inputs::Inputs;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::volume::history::{BackupHistory, KnownBackup, Origin};
 use shoal_model::{Volume, level};
 
@@ -30,7 +30,7 @@ pub(super) fn record(inputs: &Inputs<'_>, stored: &Volume, volume: &mut Volume) 
 fn origin(volume: &Volume) -> Option<Origin> {
     let outcome =
         volume.status.last_operation.as_ref().filter(|outcome| outcome.error.is_none())?;
-    let Source::Backup { choice, .. } = &outcome.source else { return None };
+    let DataSource::Backup { choice, .. } = &outcome.source else { return None };
     let backup = KnownBackup::new(choice.snapshot.as_ref()?, choice.at?.min(outcome.at));
     Some(Origin { volume: choice.volume.clone(), volume_id: choice.volume_id, backup })
 }

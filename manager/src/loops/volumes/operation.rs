@@ -5,7 +5,7 @@ use super::inputs::Inputs;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};
-use shoal_model::volume::{Fate, Operation, Source, Step};
+use shoal_model::volume::{DataSource, Fate, Operation, Step};
 use shoal_model::{NodeId, TaskState, Volume, level};
 use shoal_rules::task::orphan;
 use shoal_rules::volumes::changes::{end_operation, forget_history};
@@ -90,8 +90,8 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
         let is_failover = all
             .iter()
             .filter_map(|volume| volume.status.operation.as_ref())
-            .any(|operation| operation.source == Source::Copy);
-        if is_failover && operation.source != Source::Holder {
+            .any(|operation| operation.source == DataSource::Copy);
+        if is_failover && operation.source != DataSource::Holder {
             note_failover(inputs, volume, &operation);
         }
         return switch(inputs, volume, operation, pass);
@@ -102,7 +102,10 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
         && all.iter().all(|volume| is_staged(inputs, volume))
     {
         (operation.step, operation.stopped_at) = (Step::Stopping, Some(inputs.now));
-    } else if operation.step == Step::Stopping && operation.source == Source::Holder && !has_tasks {
+    } else if operation.step == Step::Stopping
+        && operation.source == DataSource::Holder
+        && !has_tasks
+    {
         operation.step = Step::Finishing;
     }
     volume.status.operation = Some(operation);
@@ -145,7 +148,7 @@ fn stays(other: &Volume, why: Option<&impl ToString>) -> OperationError {
 }
 
 fn is_conversion(volume: &Volume, operation: &Operation) -> bool {
-    operation.source == Source::Holder && operation.target == volume.node_id
+    operation.source == DataSource::Holder && operation.target == volume.node_id
 }
 
 /// Whether `other` has made its switch for the request that began `operation`.
@@ -177,11 +180,12 @@ fn check_nodes(
     {
         return Err(reason);
     }
-    if let (Source::Backup { repository, .. }, Step::Staging) = (&operation.source, operation.step)
+    if let (DataSource::Backup { repository, .. }, Step::Staging) =
+        (&operation.source, operation.step)
     {
         state.volume_credentials(repository)?;
     }
-    if operation.is_holder_off && inputs.answers(holder) && operation.source == Source::Copy {
+    if operation.is_holder_off && inputs.answers(holder) && operation.source == DataSource::Copy {
         return Err(OperationError::HolderIsBack { holder: state.node_name(holder) });
     }
     let needed = [Some(operation.target), (!operation.is_holder_off).then_some(holder)];
@@ -203,7 +207,7 @@ fn check_company(
     if is_conversion(volume, operation) {
         return Ok(());
     }
-    let is_move = operation.source == Source::Holder;
+    let is_move = operation.source == DataSource::Holder;
     let follows = |volume: &Volume| {
         volume.status.operation.as_ref().is_some_and(|it| it.target == operation.target)
     };
@@ -260,10 +264,10 @@ fn may_switch(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     let Some(operation) = &volume.status.operation else { return false };
     let progress = inputs.progress(volume, operation.target);
     match operation.source {
-        Source::Holder => {
+        DataSource::Holder => {
             operation.step == Step::Finishing && progress == Some(&Progress::Finished)
         }
-        Source::Copy | Source::Backup { .. } | Source::Empty | Source::Local(_) => {
+        DataSource::Copy | DataSource::Backup { .. } | DataSource::Empty | DataSource::Local(_) => {
             operation.step == Step::Stopping
                 && matches!(progress, Some(Progress::Staged | Progress::Finished))
                 && (operation.is_holder_off || inputs.state.volume_user(volume).is_none())
@@ -289,20 +293,20 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     let tasks = inputs.state.volume_tasks(volume.id);
     pass.actions.extend(tasks.flat_map(|task| orphan(task, inputs.now, reason)));
     let next_epoch = volume.next_epoch();
-    if !matches!(operation.source, Source::Holder | Source::Copy) {
+    if !matches!(operation.source, DataSource::Holder | DataSource::Copy) {
         forget_history(volume, next_epoch, inputs.now);
     }
     let is_own_data = match operation.source {
         // While the record is in doubt, nobody knows whose data has the volume's name.
-        Source::Holder | Source::Copy | Source::Empty => volume.status.doubt.is_none(),
-        Source::Backup { .. } | Source::Local(_) => false,
+        DataSource::Holder | DataSource::Copy | DataSource::Empty => volume.status.doubt.is_none(),
+        DataSource::Backup { .. } | DataSource::Local(_) => false,
     };
     if !is_own_data {
         preview::note_foreign_data(inputs.state, volume);
     }
     let rivals = rivals(inputs, volume, &operation);
     let status = &mut volume.status;
-    let is_same_data = operation.source == Source::Holder;
+    let is_same_data = operation.source == DataSource::Holder;
     let fate = if is_same_data { Fate::KeepUntilRun } else { Fate::Keep };
     // A task that runs on other data proves nothing about an earlier move.
     status
@@ -319,7 +323,7 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     });
     status.former.extend(rivals);
     status.doubt = None;
-    status.unseen_failover.take_if(|_| matches!(operation.source, Source::Local(_)));
+    status.unseen_failover.take_if(|_| matches!(operation.source, DataSource::Local(_)));
     status.copies.retain(|copy| copy.node_id != operation.target);
     (status.awaits_data, status.is_failover_armed) = (true, false);
     (volume.node_id, volume.epoch) = (operation.target, next_epoch);
@@ -336,5 +340,5 @@ fn rivals(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Vec<Fo
         let replaced_at = Some(operation.started_at);
         Some(FormerData { node_id: node.id, epoch, fate: Fate::Keep, aside_as: None, replaced_at })
     });
-    former.filter(|_| !matches!(operation.source, Source::Holder)).collect()
+    former.filter(|_| !matches!(operation.source, DataSource::Holder)).collect()
 }

@@ -1,7 +1,9 @@
 //! When a rehearsal is due, which node does it, and how it has ended.
 
 use super::inputs::Inputs;
-use shoal_model::volume::rehearsal::{FailedRehearsal, Proof, Rehearsal, Rehearsals, Verdict};
+use shoal_model::volume::rehearsal::{
+    FailedRehearsal, Proof, Rehearsal, RehearsalOutcome, Rehearsals,
+};
 use shoal_model::{NodeState, Timestamp, Volume};
 use shoal_rules::Pass;
 use shoal_rules::volumes::group;
@@ -101,18 +103,18 @@ fn advance(
     if let Some(node_id) = running.node_id {
         let reported = inputs.report(volume, node_id).and_then(|report| report.rehearsal.as_ref());
         let unfit = match reported.filter(|(id, _)| *id == running.id).map(|(_, verdict)| verdict) {
-            Some(Verdict::Passed(snapshot)) => {
+            Some(RehearsalOutcome::Passed(snapshot)) => {
                 let took = inputs.now.since(running.started_at);
                 let snapshot = snapshot.clone();
                 return Ok(Some(Proof { id: running.id, at: inputs.now, snapshot, node_id, took }));
             }
-            Some(Verdict::Failed(why)) => {
+            Some(RehearsalOutcome::Failed(why)) => {
                 return Err(RehearsalError::Failed {
                     node: state.node_name(node_id),
                     why: why.clone(),
                 });
             }
-            Some(Verdict::Unfit(why)) => why.clone(),
+            Some(RehearsalOutcome::Unfit(why)) => why.clone(),
             None if state.node(node_id).is_none_or(|node| node.is_down()) => {
                 "it does not answer".to_owned()
             }

@@ -2,7 +2,7 @@
 
 use super::world::{create, network_id, node_id, route};
 use super::{Fixture, task_key};
-use shoal_model::certificate::{Certificate, Challenge, Order, Source};
+use shoal_model::certificate::{Certificate, CertificateSource, Challenge, Order};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::Object;
 use shoal_model::ingress::{ProxyReport, TaskCounters};
@@ -73,7 +73,7 @@ fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
         id: CertificateId::from_bits(1),
         meta: Meta::default(),
         name: "site1.test".into(),
-        source: Source::Local,
+        source: CertificateSource::Local,
         issued: None,
         order: Some(Order { url: String::new(), key_der: Redacted(Vec::new()), challenge }),
         orders: 1,

@@ -7,7 +7,7 @@ use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::spec::OnPartition;
-use shoal_model::volume::{Source, Step};
+use shoal_model::volume::{DataSource, Step};
 use shoal_model::{NodeId, Volume};
 
 impl Indexed for Volume {
@@ -91,7 +91,7 @@ fn is_switch(before: &Volume, after: &Volume) -> bool {
     let (Some(earlier), Some(later)) = (&before.status.operation, &after.status.operation) else {
         return false;
     };
-    let last = if earlier.source == Source::Holder { Step::Finishing } else { Step::Stopping };
+    let last = if earlier.source == DataSource::Holder { Step::Finishing } else { Step::Stopping };
     let mut former = after.status.former.iter();
     (earlier.id, earlier.step, later.step) == (later.id, last, Step::Activating)
         && after.node_id == earlier.target

@@ -8,7 +8,7 @@ use shoal_model::network::{
     AddressLease, Attachment, Endpoint, NetworkAttachment, NetworkSpec, Subnets,
 };
 use shoal_model::spec::{Mount, MountKind, PortConfig, PublishMode};
-use shoal_model::volume::{Operation, Source, Step};
+use shoal_model::volume::{DataSource, Operation, Step};
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, ContainerId, Meta, Network, NetworkId, Node,
     NodeDescription, NodeId, NodeSpec, OperationId, Resources, Service, ServiceId, ServiceSpec,
@@ -192,7 +192,7 @@ pub(super) fn with_volume(mut task: Task, name: &str) -> Task {
     task
 }
 
-pub(super) fn operation(source: Source, target: NodeId, step: Step) -> Operation {
+pub(super) fn operation(source: DataSource, target: NodeId, step: Step) -> Operation {
     Operation {
         id: OperationId::from_bits(1),
         source,

@@ -300,7 +300,7 @@ fn only_a_mount_that_describes_a_shared_volume_may_make_it_again() {
 #[test]
 fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
     use shoal_model::volume::status::FormerData;
-    use shoal_model::volume::{Fate, Source, Step};
+    use shoal_model::volume::{DataSource, Fate, Step};
     let mut log = Log::with_nodes();
     log.ok(vec![
         create_task(with_volume(task(1, 1), "data")),
@@ -312,7 +312,7 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
     let at = |log: &Log, step, node_id, epoch| {
         let mut volume = shoal_model::Volume::clone(log.state.volumes().next().unwrap());
         (volume.node_id, volume.epoch) = (node_id, epoch);
-        volume.status.operation = Some(operation(Source::Empty, new, step));
+        volume.status.operation = Some(operation(DataSource::Empty, new, step));
         if step == Step::Activating {
             volume.status.awaits_data = true;
             volume.status.former = vec![FormerData {

@@ -9,7 +9,7 @@ use shoal_model::spec::{MountKind, OnPartition};
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::found::Doubt;
 use shoal_model::volume::status::FormerData;
-use shoal_model::volume::{CopyPolicy, Fate, SlotKey, Source, Step};
+use shoal_model::volume::{CopyPolicy, DataSource, Fate, SlotKey, Step};
 use shoal_model::{NodeId, ServiceId, Task, TaskState, Volume, VolumeId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +144,7 @@ fn bound(volume: Volume) -> Volume {
 /// `data` on its way from node 1 to node 2.
 fn moving(step: Step) -> Volume {
     let mut data = volume(1, "data", 1);
-    data.status.operation = Some(fixture::operation(Source::Holder, node(2), step));
+    data.status.operation = Some(fixture::operation(DataSource::Holder, node(2), step));
     data
 }
 

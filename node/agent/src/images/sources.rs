@@ -11,7 +11,7 @@ use shoal_image::{LAYERS_AT_ONCE_MAX, PullError};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{PeerRequest, Piece, PieceHash, PieceReply, Source, TakeImage};
+use shoal_model::images::{ImagePeer, PeerRequest, Piece, PieceHash, PieceReply, TakeImage};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::ca::sha256;
 use shoal_transport::{Expect, RpcStream};
@@ -53,8 +53,8 @@ pub(super) struct Address {
 }
 
 /// The places where a node may be: its own address, and for one behind a NAT its address in the mesh.
-pub(super) fn addresses(engine: &EngineHandle, source: &Source) -> Vec<Address> {
-    let Source { node_id, addr, key, .. } = *source;
+pub(super) fn addresses(engine: &EngineHandle, source: &ImagePeer) -> Vec<Address> {
+    let ImagePeer { node_id, addr, key, .. } = *source;
     let expect = Expect::Node(node_id, key);
     let mesh = engine.overlay().and_then(|overlay| overlay.mesh_address(node_id));
     let mesh = mesh.map(|ip| SocketAddr::new(ip.into(), addr.port()));
@@ -99,7 +99,7 @@ pub(super) async fn documents(
 pub(super) async fn send_for(
     engine: &EngineHandle,
     link: &Link,
-    node: Source,
+    node: ImagePeer,
     order: &TakeImage,
 ) -> Result<u64, RpcError> {
     let own = link.clone();

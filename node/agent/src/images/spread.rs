@@ -17,7 +17,7 @@ use shoal_image::{Algorithm, Distribution, Layer, RegistryAuth};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::images::{
-    ImageDirectives, ImageRequest, Needs, Rank, SecondCopy, Source, TakeImage,
+    ImageDirectives, ImagePeer, ImageRequest, Needs, Rank, SecondCopy, TakeImage,
 };
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
@@ -336,7 +336,7 @@ impl Spread {
         &self,
         name: Reference,
         own: NodeId,
-        nodes: Vec<Source>,
+        nodes: Vec<ImagePeer>,
     ) -> BoxFuture<'_, Result<Pushed, RpcError>> {
         Box::pin(async move {
             let link = self.link()?;

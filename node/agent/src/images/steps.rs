@@ -9,7 +9,7 @@ use shoal_image::share::Step;
 use shoal_image::{ImageStore, Layer};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{BuiltStep, ImageRequest, PIECE_BYTES, PeerRequest, Source};
+use shoal_model::images::{BuiltStep, ImagePeer, ImageRequest, PIECE_BYTES, PeerRequest};
 use shoal_model::rpc::RpcError;
 use shoal_transport::{Expect, PeerIdentity, RpcStream, StreamError};
 use std::io;
@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// The builders, or none while no leader answers, because a build must not depend on the cluster.
-async fn builders(link: &Link) -> Vec<Source> {
+async fn builders(link: &Link) -> Vec<ImagePeer> {
     let asked = timeout(SEARCH_MAX, link.ask(ImageRequest::Builders)).await;
     asked.ok().and_then(Result::ok).unwrap_or_default()
 }
@@ -72,7 +72,7 @@ pub(super) async fn give(
     pace: &(dyn Fn() -> Duration + Sync),
     mut stream: RpcStream,
 ) -> Result<(), StreamError> {
-    let is_peer = |builder: &Source| Expect::Node(builder.node_id, builder.key).admits(peer);
+    let is_peer = |builder: &ImagePeer| Expect::Node(builder.node_id, builder.key).admits(peer);
     let may = step.is_some() && builders(link).await.iter().any(is_peer);
     let Some(step) = step.filter(|_| may) else {
         return stream.reply(&Ok(None::<BuiltStep>)).await;

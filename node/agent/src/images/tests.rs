@@ -6,7 +6,7 @@ use super::uploads::{Upload, Uploads};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::images::{
-    DownloadPlan, Need, PIECE_BYTES, Piece, PieceReply, Rank, RegistryUse, Source,
+    DownloadPlan, ImagePeer, Need, PIECE_BYTES, Piece, PieceReply, Rank, RegistryUse,
 };
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ fn one_peer_can_not_take_all_uploads() {
 fn registry_is_the_last_resort() {
     use RegistryUse::{Able, Fetching, Unable};
     let source =
-        Source { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true, key: None };
+        ImagePeer { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true, key: None };
     let alone = DownloadPlan { settled: true, ..DownloadPlan::default() };
     let served = DownloadPlan { sources: vec![source], ..alone.clone() };
     let sent = DownloadPlan { fetch: true, ..alone.clone() };

@@ -1,7 +1,7 @@
 //! The end of a container: what an exit means, and how the container is replaced, stopped and removed.
 
 use super::{Driver, Held, HeldState};
-use crate::repair::{End, GOOD_RUN, Verdict};
+use crate::repair::{End, ExitResponse, GOOD_RUN};
 use crate::runs::{cause, describe};
 use crate::runtime::{Exit, RuntimeError};
 use shoal_model::task::{EXITS_KEPT_MAX, ExitRecord};
@@ -49,8 +49,8 @@ impl Driver {
         };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let wait = match verdict {
-            Verdict::Restart(wait) => wait,
-            Verdict::End(_) => Duration::ZERO,
+            ExitResponse::Restart(wait) => wait,
+            ExitResponse::End(_) => Duration::ZERO,
         };
         let id = *id;
         self.note_exit(task, id, &exit, &end);

@@ -9,7 +9,7 @@ mod start;
 use crate::clock::AgentClock;
 use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
-use crate::repair::{End, History, Verdict};
+use crate::repair::{End, ExitResponse, History};
 use crate::reports::Reports;
 use crate::runs::served_since;
 use crate::runtime::{
@@ -116,7 +116,7 @@ struct Held {
 enum HeldState {
     Created,
     Running { running: Running, since: Option<Instant> },
-    Exited { end: End, verdict: Verdict, restart_at: Instant },
+    Exited { end: End, verdict: ExitResponse, restart_at: Instant },
 }
 
 pub(crate) struct Driver {

@@ -2,7 +2,7 @@
 
 use super::host_in::host_config;
 use super::image_in::target_platform;
-use crate::body::{Dialect, Place};
+use crate::body::{BodyPath, Dialect};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
 use base64::Engine as _;
@@ -149,7 +149,7 @@ fn host(params: &Params) -> ApiResult<HostConfig> {
         isolation: params.text("isolation"),
         ..wire::HostConfig::default()
     };
-    host_config(host, &Place::root(Dialect::Docker(Default::default())))
+    host_config(host, &BodyPath::root(Dialect::Docker(Default::default())))
 }
 
 /// Clients send all credentials that they have. One that can't be used must not fail a build that does not need it.

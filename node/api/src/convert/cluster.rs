@@ -2,7 +2,7 @@
 
 use super::mirror::Mirror;
 use super::{common, traefik};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use ipnet::Ipv4Net;
 use shoal_model::cluster::{ExternalCa, RootCa, RootRotation, TASK_HISTORY_ALL, Trust};
@@ -34,7 +34,7 @@ pub(crate) fn accepts_label_routes(body: &wire::SwarmSpec) -> bool {
 pub(crate) fn read_spec(
     mut body: wire::SwarmSpec,
     base: &ClusterSpec,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<(ClusterSpec, Option<RootCa>)> {
     body.labels_to_settings().map_err(|err| at.label_error(err))?;
     if !matches!(body.name.as_str(), "" | "default") {
@@ -92,7 +92,7 @@ pub(crate) fn read_spec(
 fn authority(
     config: wire::CaConfig,
     spec: &mut ClusterSpec,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<Option<RootCa>> {
     non_zero(config.node_cert_expiry / NS_PER_S, &mut spec.node_cert_expiry_s);
     non_zero(config.force_rotate, &mut spec.force_rotate);
@@ -108,7 +108,7 @@ fn authority(
     })
 }
 
-fn external_ca(service: wire::ExternalCa, at: &Place) -> ApiResult<ExternalCa> {
+fn external_ca(service: wire::ExternalCa, at: &BodyPath) -> ApiResult<ExternalCa> {
     let wire::ExternalCa { protocol, url, options, ca_cert } = service;
     if !protocol.eq_ignore_ascii_case("cfssl") {
         return Err(at.error("Protocol", format!("`{protocol}`: only `cfssl` is supported")));
@@ -121,7 +121,7 @@ fn external_ca(service: wire::ExternalCa, at: &Place) -> ApiResult<ExternalCa> {
 pub(crate) fn address_pools(
     body: &wire::InitRequest,
     spec: &mut ClusterSpec,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<()> {
     let pools = &body.default_addr_pool;
     let size = body.subnet_size;
@@ -147,7 +147,7 @@ pub(crate) fn address_pools(
     Ok(())
 }
 
-fn pool(text: &str, field: &str, at: &Place) -> ApiResult<Ipv4Net> {
+fn pool(text: &str, field: &str, at: &BodyPath) -> ApiResult<Ipv4Net> {
     let error = || at.error(field, format!("`{text}`: expected a block such as 10.20.0.0/16"));
     let pool: Ipv4Net = text.parse().map_err(|_| error())?;
     if pool.addr() == pool.network() { Ok(pool) } else { Err(error()) }

@@ -1,13 +1,13 @@
 //! Settings shared by containers and services: health checks, process limits.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::Meta;
 use shoal_model::spec::{Healthcheck, Ulimit};
 use shoal_wire::docker::health::HealthConfig;
 use shoal_wire::docker::value::{self as wire, Time, Version};
 
-pub(crate) fn read_healthcheck(mut check: HealthConfig, at: &Place) -> ApiResult<Healthcheck> {
+pub(crate) fn read_healthcheck(mut check: HealthConfig, at: &BodyPath) -> ApiResult<Healthcheck> {
     if check
         .test
         .first()

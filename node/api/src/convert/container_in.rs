@@ -1,7 +1,7 @@
 //! Reads a client's container configuration.
 
 use super::{common, endpoint_in, host_in, limits};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use crate::hijack::DetachKeys;
 use shoal_engine::{ContainerConfig, ContainerUpdate, ExecConfig};
@@ -11,7 +11,7 @@ use shoal_wire::go::{self, non_empty};
 /// Reads the body of `POST /containers/create`.
 pub(crate) fn container_config(
     body: container::ContainerConfig,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<ContainerConfig> {
     let host =
         host_in::host_config(*body.host_config.unwrap_or_default(), &at.field("HostConfig"))?;
@@ -64,7 +64,7 @@ pub(crate) fn container_config(
 }
 
 /// Reads the body of `POST /containers/{id}/exec`.
-pub(crate) fn exec_config(body: exec::ExecCreate, at: &Place) -> ApiResult<ExecConfig> {
+pub(crate) fn exec_config(body: exec::ExecCreate, at: &BodyPath) -> ApiResult<ExecConfig> {
     DetachKeys::parse(non_empty(body.detach_keys.as_str()))?;
     let cmd = body.cmd.and_then(non_empty);
     Ok(ExecConfig {
@@ -85,7 +85,7 @@ pub(crate) fn exec_config(body: exec::ExecCreate, at: &Place) -> ApiResult<ExecC
 /// Reads the body of `POST /containers/{id}/update`.
 pub(crate) fn container_update(
     mut body: host::HostConfig,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<ContainerUpdate> {
     let policy = std::mem::take(&mut body.restart_policy);
     let restart_policy = host_in::restart_policy(&policy, &at.field("RestartPolicy"))?;

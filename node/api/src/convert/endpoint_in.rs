@@ -1,7 +1,7 @@
 //! Reads a container's networks and ports. The engine decides what a network can grant.
 
 use super::network_in::parsed;
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use shoal_engine::{ContainerPort, Mac, NetworkRequest};
 use shoal_wire::docker::container::NetworkingConfig;
@@ -9,7 +9,7 @@ use shoal_wire::docker::network::EndpointSettings;
 use std::net::IpAddr;
 
 /// Reads `NetworkingConfig`.
-pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<NetworkRequest>> {
+pub(crate) fn endpoints(config: NetworkingConfig, at: &BodyPath) -> ApiResult<Vec<NetworkRequest>> {
     if config.endpoints_config.len() > 1 && at.version().before(44) {
         return Err(ApiError::bad_request(
             "Container cannot be created with multiple network endpoints before API 1.44: connect the others afterwards",
@@ -24,7 +24,7 @@ pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<N
 pub(crate) fn endpoint(
     network: &str,
     settings: EndpointSettings,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<NetworkRequest> {
     let ipam = settings.ipam_config.unwrap_or_default();
     let at_ipam = at.field("IPAMConfig");
@@ -56,7 +56,7 @@ pub(crate) fn endpoint(
     })
 }
 
-pub(crate) fn mac(text: &str, at: &Place) -> ApiResult<Option<Mac>> {
+pub(crate) fn mac(text: &str, at: &BodyPath) -> ApiResult<Option<Mac>> {
     parsed(text, at, "MacAddress", "like 02:42:ac:11:00:02: invalid MAC address")
 }
 

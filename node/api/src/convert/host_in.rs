@@ -1,7 +1,7 @@
 //! Reads `HostConfig`.
 
 use super::{common, endpoint_in, limits, mount};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_engine::{
     ContainerPort, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, Link, LogConfig,
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Reads every field of `HostConfig`, or refuses it by name.
-pub(crate) fn host_config(mut host: wire::HostConfig, at: &Place) -> ApiResult<HostConfig> {
+pub(crate) fn host_config(mut host: wire::HostConfig, at: &BodyPath) -> ApiResult<HostConfig> {
     check(&host, at)?;
     let resources = limits::take(&mut host, at)?;
     let (ipc_mode, ipc_sharing) = ipc(&host.ipc_mode, at)?;
@@ -74,7 +74,7 @@ pub(crate) fn host_config(mut host: wire::HostConfig, at: &Place) -> ApiResult<H
 }
 
 /// Refuses the values that the engine has no meaning for.
-fn check(host: &wire::HostConfig, at: &Place) -> ApiResult<()> {
+fn check(host: &wire::HostConfig, at: &BodyPath) -> ApiResult<()> {
     let wire::HostConfig { isolation, runtime, userns_mode, .. } = host;
     if !matches!(isolation.to_ascii_lowercase().as_str(), "" | "default") {
         return Err(at.error("Isolation", format!("invalid isolation '{isolation}' on linux")));
@@ -94,7 +94,10 @@ fn check(host: &wire::HostConfig, at: &Place) -> ApiResult<()> {
 }
 
 /// Reads `ConsoleSize`: `[height, width]`.
-pub(crate) fn console_size(size: Option<Vec<u16>>, at: &Place) -> ApiResult<Option<TerminalSize>> {
+pub(crate) fn console_size(
+    size: Option<Vec<u16>>,
+    at: &BodyPath,
+) -> ApiResult<Option<TerminalSize>> {
     match size.unwrap_or_default()[..] {
         [] | [0, 0] => Ok(None),
         [height, width] => Ok(Some(TerminalSize { width, height })),
@@ -108,12 +111,12 @@ fn namespace(text: &str, noun: &str) -> ApiResult<Option<NamespaceMode>> {
 }
 
 /// Clients from before cgroup namespaces expect the host's, as long as the host has cgroup v1.
-fn cgroup_namespace(text: &str, at: &Place) -> ApiResult<Option<NamespaceMode>> {
+fn cgroup_namespace(text: &str, at: &BodyPath) -> ApiResult<Option<NamespaceMode>> {
     let of_host = at.version().before(41) && !shoal_engine::has_cgroup_v2();
     Ok(namespace(text, "cgroup namespace mode")?.or(of_host.then_some(NamespaceMode::Host)))
 }
 
-fn ipc(text: &str, at: &Place) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {
+fn ipc(text: &str, at: &BodyPath) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {
     let sharing = match text {
         "" if at.version().before(40) => IpcSharing::Shareable,
         "shareable" => IpcSharing::Shareable,
@@ -132,7 +135,7 @@ fn device(device: wire::DeviceMapping) -> DeviceMapping {
     }
 }
 
-fn device_request(request: wire::DeviceRequest, at: &Place) -> DeviceRequest {
+fn device_request(request: wire::DeviceRequest, at: &BodyPath) -> DeviceRequest {
     let options = request.options.unwrap_or_default();
     if !options.is_empty() {
         at.warn("CDI devices take no options. Options of DeviceRequests discarded.");
@@ -146,7 +149,10 @@ fn device_request(request: wire::DeviceRequest, at: &Place) -> DeviceRequest {
     }
 }
 
-pub(crate) fn restart_policy(given: &wire::RestartPolicy, at: &Place) -> ApiResult<RestartPolicy> {
+pub(crate) fn restart_policy(
+    given: &wire::RestartPolicy,
+    at: &BodyPath,
+) -> ApiResult<RestartPolicy> {
     let name = given.name.as_str();
     let invalid =
         |field: &str, why: &str| at.error(field, format!("invalid restart policy: {why}"));
@@ -173,7 +179,7 @@ pub(crate) fn restart_policy(given: &wire::RestartPolicy, at: &Place) -> ApiResu
 
 fn port_bindings(
     ports: BTreeMap<String, Vec<wire::PortBinding>>,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<BTreeMap<ContainerPort, Vec<PortBinding>>> {
     let read = |(key, bindings): (String, Vec<wire::PortBinding>)| {
         let port = endpoint_in::port(&key)?;
@@ -193,7 +199,7 @@ fn port_bindings(
     ports.into_iter().map(read).collect()
 }
 
-fn port_binding(binding: wire::PortBinding, at: &Place) -> ApiResult<PortBinding> {
+fn port_binding(binding: wire::PortBinding, at: &BodyPath) -> ApiResult<PortBinding> {
     let wire::PortBinding { host_ip: address, host_port: text } = binding;
     let host_ip = super::network_in::parsed(&address, at, "HostIp", "a valid IP address")?;
     let host_ip = host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));

@@ -1,6 +1,6 @@
 //! Resource limits, which stand flat in `HostConfig` and in the body of an update, in both directions.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_engine::{BlockRule, ResourceLimits};
 use shoal_wire::docker::host::{HostConfig, ThrottleDevice, WeightDevice};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 /// Takes the limits out of `host`, so that an update can tell which other fields were set.
-pub(crate) fn take(host: &mut HostConfig, at: &Place) -> ApiResult<ResourceLimits> {
+pub(crate) fn take(host: &mut HostConfig, at: &BodyPath) -> ApiResult<ResourceLimits> {
     for (name, value) in [
         ("KernelMemory", &mut host.kernel_memory),
         ("KernelMemoryTCP", &mut host.kernel_memory_tcp),
@@ -43,7 +43,7 @@ pub(crate) fn take(host: &mut HostConfig, at: &Place) -> ApiResult<ResourceLimit
 
 fn take_block_devices(
     host: &mut HostConfig,
-    at: &Place,
+    at: &BodyPath,
 ) -> BTreeMap<BlockRule, Vec<(String, u64)>> {
     let weights =
         |all: Vec<WeightDevice>| Vec::from_iter(all.into_iter().map(|it| (it.path, it.weight)));

@@ -1,7 +1,7 @@
 //! Reads and writes the networks of this node alone.
 
 use super::{network_in, network_out};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use crate::time::rfc3339;
 use crate::version::ApiVersion;
@@ -34,7 +34,7 @@ pub(crate) fn driver(name: &str) -> ApiResult<Driver> {
 pub(crate) fn request(
     driver: Driver,
     body: wire::NetworkCreate,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<(NetworkCreate, bool)> {
     let name = network_in::name(body.name, at)?;
     let for_cluster = body.scope.eq_ignore_ascii_case("swarm");
@@ -62,7 +62,7 @@ pub(crate) fn request(
 }
 
 /// Reads a network of the cluster. It is an overlay unless it names another driver.
-pub(crate) fn cluster_network(body: wire::NetworkCreate, at: &Place) -> ApiResult<NetworkSpec> {
+pub(crate) fn cluster_network(body: wire::NetworkCreate, at: &BodyPath) -> ApiResult<NetworkSpec> {
     if matches!(body.driver.as_str(), "" | "overlay") {
         return network_in::network_spec(body, at);
     }
@@ -111,7 +111,7 @@ pub(crate) fn for_cluster(request: NetworkCreate) -> ApiResult<NetworkSpec> {
     })
 }
 
-fn pool(config: wire::IpamConfig, at: &Place) -> ApiResult<Option<Pool>> {
+fn pool(config: wire::IpamConfig, at: &BodyPath) -> ApiResult<Option<Pool>> {
     let auxiliary = config.auxiliary_addresses.iter().map(|(name, text)| {
         let wrong = |_| at.error("AuxiliaryAddresses", format!("`{text}` is not an address"));
         Ok((name.clone(), text.parse().map_err(wrong)?))

@@ -1,6 +1,6 @@
 //! Mounts in the long form, for containers and services, in both directions.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use shoal_engine::{ContainerMount, MountOptions, MountSource, Submounts};
 use shoal_model::mount::ImageMount;
@@ -10,14 +10,17 @@ use shoal_wire::docker::value::Driver;
 use shoal_wire::go::is_default;
 
 /// Reads a container's `Mounts`. The engine checks paths and names.
-pub(crate) fn of_container(mounts: Vec<wire::Mount>, at: &Place) -> ApiResult<Vec<ContainerMount>> {
+pub(crate) fn of_container(
+    mounts: Vec<wire::Mount>,
+    at: &BodyPath,
+) -> ApiResult<Vec<ContainerMount>> {
     at.each("Mounts", mounts, read)
 }
 
 /// Reads the `Mounts` of a service's container.
 pub(super) fn of_service(
     given: Vec<wire::Mount>,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
     let mut mounts = Vec::new();
     let mut images = Vec::new();
@@ -36,7 +39,7 @@ pub(super) fn of_service(
     Ok((mounts, images))
 }
 
-fn service_mount(at: &Place, mount: Mount) -> ApiResult<Mount> {
+fn service_mount(at: &BodyPath, mount: Mount) -> ApiResult<Mount> {
     let Mount { kind, target, read_only, options } = mount;
     let relative =
         |name, path: &str| Err(at.error(name, format!("`{path}` is not an absolute path")));
@@ -57,7 +60,7 @@ fn service_mount(at: &Place, mount: Mount) -> ApiResult<Mount> {
 }
 
 /// Reads one element of `Mounts`.
-pub(super) fn read(mount: wire::Mount, at: &Place) -> ApiResult<ContainerMount> {
+pub(super) fn read(mount: wire::Mount, at: &BodyPath) -> ApiResult<ContainerMount> {
     let own = mount.kind.ok_or_else(|| at.error("Type", wire::unknown_type("")))?;
     for (kind, field, is_empty) in [
         (MountType::Bind, "BindOptions", is_default(&mount.bind_options)),

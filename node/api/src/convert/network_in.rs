@@ -1,6 +1,6 @@
 //! Reads the specs of networks.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use ipnet::IpNet;
 use shoal_model::Labels;
@@ -16,7 +16,7 @@ const OPTIONS_MTU: [&str; 2] = ["com.docker.network.driver.mtu", "mtu"];
 const OPTION_ENCRYPTED: &str = "encrypted";
 
 /// Checks the name of a new network.
-pub(super) fn name(name: String, at: &Place) -> ApiResult<String> {
+pub(super) fn name(name: String, at: &BodyPath) -> ApiResult<String> {
     if name.trim().is_empty() {
         return Err(at.error("Name", "a name is required"));
     }
@@ -30,7 +30,7 @@ pub(super) fn name(name: String, at: &Place) -> ApiResult<String> {
 }
 
 /// Reads the body of `POST /networks/create` for driver `overlay`.
-pub(crate) fn network_spec(body: wire::NetworkCreate, at: &Place) -> ApiResult<NetworkSpec> {
+pub(crate) fn network_spec(body: wire::NetworkCreate, at: &BodyPath) -> ApiResult<NetworkSpec> {
     let name = name(body.name, at)?;
     if !matches!(body.scope.as_str(), "" | "swarm") {
         let reason = format!("`{}`: an overlay network has the scope `swarm`", body.scope);
@@ -59,7 +59,7 @@ pub(crate) fn network_spec(body: wire::NetworkCreate, at: &Place) -> ApiResult<N
 }
 
 /// Reads the options that have a meaning; as in Docker, any other is kept.
-fn mtu(at: &Place, options: &Labels) -> ApiResult<Option<u32>> {
+fn mtu(at: &BodyPath, options: &Labels) -> ApiResult<Option<u32>> {
     let mut mtu = None;
     for (key, value) in options {
         let field = format!("Options.{key}");
@@ -83,14 +83,14 @@ fn mtu(at: &Place, options: &Labels) -> ApiResult<Option<u32>> {
     Ok(mtu)
 }
 
-pub(super) fn check_ipam_driver(driver: &str, at: &Place) -> ApiResult<()> {
+pub(super) fn check_ipam_driver(driver: &str, at: &BodyPath) -> ApiResult<()> {
     if !matches!(driver, "" | "default") {
         return Err(at.error("Driver", format!("`{driver}`: only `default` is supported")));
     }
     Ok(())
 }
 
-fn ipam(ipam: wire::Ipam, at: &Place) -> ApiResult<Vec<IpamConfig>> {
+fn ipam(ipam: wire::Ipam, at: &BodyPath) -> ApiResult<Vec<IpamConfig>> {
     check_ipam_driver(&ipam.driver, at)?;
     let has_options = ipam.options.is_some_and(|options| !options.is_empty());
     at.disregard("Options", has_options, "the address allocator has no options");
@@ -103,7 +103,10 @@ fn ipam(ipam: wire::Ipam, at: &Place) -> ApiResult<Vec<IpamConfig>> {
 }
 
 /// An empty entry, which some clients send, counts as absent.
-pub(super) fn ipam_config(config: &wire::IpamConfig, at: &Place) -> ApiResult<Option<IpamConfig>> {
+pub(super) fn ipam_config(
+    config: &wire::IpamConfig,
+    at: &BodyPath,
+) -> ApiResult<Option<IpamConfig>> {
     let subnet = parsed::<IpNet>(&config.subnet, at, "Subnet", "a subnet such as 10.5.0.0/24")?;
     let gateway = parsed(&config.gateway, at, "Gateway", "an address")?;
     let ip_range = parsed(&config.ip_range, at, "IPRange", "a range such as 10.5.0.0/25")?;
@@ -120,7 +123,7 @@ pub(super) fn ipam_config(config: &wire::IpamConfig, at: &Place) -> ApiResult<Op
 /// Parses the text of the field `name`, unless it is empty.
 pub(super) fn parsed<T: std::str::FromStr>(
     text: &str,
-    at: &Place,
+    at: &BodyPath,
     name: &str,
     expected: &str,
 ) -> ApiResult<Option<T>> {

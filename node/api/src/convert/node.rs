@@ -4,7 +4,7 @@ use super::cluster::tls_info;
 use super::local_out::NETWORK_DRIVERS;
 use super::mirror::Mirror as _;
 use super::{common, resources};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_engine::LOG_DRIVERS;
 use shoal_model::NodeSpec;
@@ -16,7 +16,7 @@ use shoal_wire::docker::node::{self as wire, Reachability};
 use shoal_wire::docker::task_spec::Platform;
 
 /// Reads the body of a change of a node.
-pub(crate) fn read_spec(body: wire::NodeSpec, at: &Place) -> ApiResult<NodeSpec> {
+pub(crate) fn read_spec(body: wire::NodeSpec, at: &BodyPath) -> ApiResult<NodeSpec> {
     let wire::NodeSpec { name, labels, role, availability } = body;
     let role = role.ok_or_else(|| at.error("Role", "expected worker or manager"))?.mirror();
     let missing = || at.error("Availability", "expected active, pause or drain");

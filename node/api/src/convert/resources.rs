@@ -1,6 +1,6 @@
 //! Reads and writes the resources of tasks and nodes.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::resources::{self as model, GenericResources, ResourceRequirements};
 use shoal_model::{Resources, Task, TaskSpec};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Reads the limits and reservations, and the reserved generic resources in the form of [`TaskSpec::generic_resources`].
 pub(super) fn read(
     spec: wire::ResourceRequirements,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<(ResourceRequirements, BTreeMap<String, u64>)> {
     let wire::ResourceRequirements { limits, reservations, swap_bytes, memory_swappiness } = spec;
     let requirements = ResourceRequirements {

@@ -1,6 +1,6 @@
 //! Reads and writes the routes of a service.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use shoal_model::route::{
     BackendProtocol, ForwardAuth, Host, PathPrefix, RouteKey, RouteOptions, RouteSpec, RouteTls,
@@ -12,7 +12,7 @@ use shoal_model::route_options::{
 use shoal_wire::docker::route as wire;
 
 /// The order of routes means nothing, so they are sorted: another order is then no change.
-pub(super) fn read_all(routes: Vec<wire::Route>, at: &Place) -> ApiResult<Vec<RouteSpec>> {
+pub(super) fn read_all(routes: Vec<wire::Route>, at: &BodyPath) -> ApiResult<Vec<RouteSpec>> {
     let mut routes = at.each("Routes", routes, read)?;
     routes.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(routes)
@@ -20,7 +20,7 @@ pub(super) fn read_all(routes: Vec<wire::Route>, at: &Place) -> ApiResult<Vec<Ro
 
 /// Where a route stands in the request, and its name, which says more to the user than its number.
 struct RoutePlace<'a> {
-    at: &'a Place,
+    at: &'a BodyPath,
     key: &'a RouteKey,
 }
 
@@ -30,7 +30,7 @@ impl RoutePlace<'_> {
     }
 }
 
-fn read(route: wire::Route, at: &Place) -> ApiResult<RouteSpec> {
+fn read(route: wire::Route, at: &BodyPath) -> ApiResult<RouteSpec> {
     let host = route.host.parse::<Host>().map_err(|err| at.error("Host", err))?;
     let path = route.path.parse::<PathPrefix>().map_err(|err| at.error("Path", err))?;
     let key = RouteKey::new(host, path);

@@ -1,7 +1,7 @@
 //! Reads and writes secrets and configs, and the references of containers to them.
 
 use super::common;
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
@@ -20,7 +20,7 @@ const GOLANG: &str = "golang";
 pub(crate) fn read(
     kind: SecretKind,
     mut body: wire::SecretSpec,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<(Box<SecretSpec>, Redacted<Vec<u8>>)> {
     body.labels_to_settings().map_err(|err| at.label_error(err))?;
     let on_change =
@@ -62,7 +62,7 @@ pub(crate) fn write(secret: &Secret) -> wire::Secret {
 pub(super) fn read_references(
     kind: SecretKind,
     references: Vec<FileReference>,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<Vec<SecretRef>> {
     at.each(&format!("{}s", kind.field()), references, |used, at| {
         let FileReference { id, name, file, runtime } = used;

@@ -1,6 +1,6 @@
 //! Reads and writes the networks of a service.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use shoal_model::network::{LocalAttachment, NetworkAttachment, NetworkSpec};
 use shoal_model::spec::NodeNetwork;
@@ -17,7 +17,7 @@ pub(crate) struct NamedNetwork {
     pub(crate) options: Labels,
 }
 
-pub(super) fn read(entry: NetworkAttachmentConfig, at: &Place) -> ApiResult<NamedNetwork> {
+pub(super) fn read(entry: NetworkAttachmentConfig, at: &BodyPath) -> ApiResult<NamedNetwork> {
     let NetworkAttachmentConfig { target, aliases, driver_opts: options } = entry;
     let none = "network none cannot be used with services: use an internal network";
     match target.as_str() {

@@ -2,7 +2,7 @@
 
 use super::mirror::Mirror as _;
 use super::{route, volume};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
 use shoal_model::automation::Autoscale;
@@ -17,7 +17,11 @@ use shoal_wire::docker::settings::{self as wire, Rebalance, ServiceSettings};
 use shoal_wire::go::is_default;
 
 /// Puts the settings into `spec`. A time zone has no rules yet, because they are in a file.
-pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place) -> ApiResult<()> {
+pub(super) fn read(
+    settings: ServiceSettings,
+    spec: &mut ServiceSpec,
+    at: &BodyPath,
+) -> ApiResult<()> {
     spec.schedule = read_schedule(&settings, at)?;
     spec.autoscale = read_autoscale(&settings.autoscale, &at.field("Autoscale"))?;
     spec.follow_image_s = settings.follow_image_seconds;
@@ -114,7 +118,7 @@ pub(super) fn write_affinities(spec: &ServiceSpec, kind: AffinityKind) -> Vec<Wi
     .collect()
 }
 
-fn read_schedule(settings: &ServiceSettings, at: &Place) -> ApiResult<Option<Schedule>> {
+fn read_schedule(settings: &ServiceSettings, at: &BodyPath) -> ApiResult<Option<Schedule>> {
     let ServiceSettings { schedule, time_zone, overlap, .. } = settings;
     let Some(times) = schedule.clone() else {
         let stray = time_zone.as_ref().map(|_| "TimeZone").or(overlap.map(|_| "Overlap"));
@@ -125,7 +129,7 @@ fn read_schedule(settings: &ServiceSettings, at: &Place) -> ApiResult<Option<Sch
     Ok(Some(Schedule { times, zone, overlap: overlap.unwrap_or_default().mirror() }))
 }
 
-fn read_autoscale(given: &autoscale::Autoscale, at: &Place) -> ApiResult<Option<Autoscale>> {
+fn read_autoscale(given: &autoscale::Autoscale, at: &BodyPath) -> ApiResult<Option<Autoscale>> {
     let autoscale::Autoscale { replicas, cpu_percent, memory_percent, down_delay_ms, warm_up_ms } =
         given.clone();
     match replicas {
@@ -146,7 +150,7 @@ fn write_autoscale(settings: Autoscale) -> autoscale::Autoscale {
     autoscale::Autoscale { replicas, cpu_percent, memory_percent, down_delay_ms, warm_up_ms }
 }
 
-fn read_probe(probe: wire::Probe, kind: ProbeKind, at: &Place) -> ApiResult<Option<Probe>> {
+fn read_probe(probe: wire::Probe, kind: ProbeKind, at: &BodyPath) -> ApiResult<Option<Probe>> {
     if is_default(&probe) {
         return Ok(None);
     }

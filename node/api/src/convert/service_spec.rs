@@ -4,7 +4,7 @@
 use super::mirror::Mirror as _;
 use super::service_networks::{self, NamedNetwork};
 use super::{oddities, service_settings, task_spec};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::network::NetworkSpec;
 use shoal_model::spec::{
@@ -52,7 +52,7 @@ impl ReadSpec {
 }
 
 /// Reads the body of a service's creation or change. Shoal's own settings may be in their fields or in labels.
-pub(crate) fn read(mut body: wire::ServiceSpec, at: &Place) -> ApiResult<ReadSpec> {
+pub(crate) fn read(mut body: wire::ServiceSpec, at: &BodyPath) -> ApiResult<ReadSpec> {
     body.labels_to_settings().map_err(|err| at.label_error(err))?;
     let omitted = OmittedSections {
         endpoint: body.endpoint_spec.is_none(),
@@ -118,7 +118,7 @@ pub(super) fn write_whole(spec: &ServiceSpec) -> wire::ServiceSpec {
     }
 }
 
-fn read_mode(mode: &wire::ServiceMode, at: &Place) -> ApiResult<(ServiceMode, Option<Job>)> {
+fn read_mode(mode: &wire::ServiceMode, at: &BodyPath) -> ApiResult<(ServiceMode, Option<Job>)> {
     let replicated = |replicated: &wire::Replicated| ServiceMode::Replicated {
         replicas: replicated.replicas.unwrap_or(1),
     };
@@ -162,7 +162,7 @@ fn write_mode(spec: &ServiceSpec) -> wire::ServiceMode {
 fn read_update(
     config: Option<wire::UpdateConfig>,
     default: UpdateConfig,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<UpdateConfig> {
     let Some(config) = config else { return Ok(default) };
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
@@ -192,12 +192,12 @@ pub(super) fn write_update(config: &UpdateConfig) -> wire::UpdateConfig {
     }
 }
 
-fn read_endpoint(endpoint: wire::EndpointSpec, at: &Place) -> ApiResult<EndpointSpec> {
+fn read_endpoint(endpoint: wire::EndpointSpec, at: &BodyPath) -> ApiResult<EndpointSpec> {
     let ports = at.each("Ports", endpoint.ports, read_port)?;
     Ok(EndpointSpec { mode: endpoint.mode.unwrap_or_default().mirror(), ports, sticky_s: None })
 }
 
-fn read_port(port: wire::PortConfig, at: &Place) -> ApiResult<PortConfig> {
+fn read_port(port: wire::PortConfig, at: &BodyPath) -> ApiResult<PortConfig> {
     let protocol = match port.protocol {
         wire::Protocol::Tcp => Protocol::Tcp,
         wire::Protocol::Udp => Protocol::Udp,

@@ -3,7 +3,7 @@
 use crate::task_list::Origin;
 use shoal_model::control::{
     CanaryHealth, CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange,
-    StackSummary, StackView, Standing, TaskFailure, VersionProgress,
+    StackSummary, StackView, TaskFailure, VersionProgress, VersionStanding,
 };
 use shoal_model::release::Release;
 use shoal_model::secret::{OnChange, SecretKind};
@@ -134,7 +134,7 @@ fn service(view: MemberView) -> wire::ServiceStatus {
     }
 }
 
-fn standing(standing: Standing) -> wire::ServiceStanding {
+fn standing(standing: VersionStanding) -> wire::ServiceStanding {
     let runs = match standing.runs {
         Running::Unchanged => wire::RunningVersion::Unchanged,
         Running::Previous => wire::RunningVersion::Previous,

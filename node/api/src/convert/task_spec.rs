@@ -3,7 +3,7 @@
 use super::mirror::Mirror as _;
 use super::service_networks::{self, NamedNetwork};
 use super::{common, mount, resources, secret};
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::secret::SecretKind;
 use shoal_model::spec::{DnsConfig, LogDriver, Placement, Platform, RestartPolicy};
@@ -11,7 +11,10 @@ use shoal_model::{ContainerSpec, TaskSpec};
 use shoal_wire::docker::task_spec::{self as wire, AppArmorMode, SeccompMode};
 
 /// Reads the template, and the networks that it names.
-pub(super) fn read(spec: wire::TaskSpec, at: &Place) -> ApiResult<(TaskSpec, Vec<NamedNetwork>)> {
+pub(super) fn read(
+    spec: wire::TaskSpec,
+    at: &BodyPath,
+) -> ApiResult<(TaskSpec, Vec<NamedNetwork>)> {
     if !matches!(spec.runtime.as_str(), "" | "container") {
         return Err(
             at.error("Runtime", format!("`{}`: only containers are supported", spec.runtime))
@@ -70,7 +73,7 @@ pub(super) fn add_healthcheck_alias(spec: &mut wire::TaskSpec) {
     spec.container_spec.healthcheck_alias = spec.container_spec.healthcheck.clone();
 }
 
-fn read_container(spec: wire::ContainerSpec, at: &Place) -> ApiResult<ContainerSpec> {
+fn read_container(spec: wire::ContainerSpec, at: &BodyPath) -> ApiResult<ContainerSpec> {
     if !matches!(spec.isolation.to_ascii_lowercase().as_str(), "" | "default") {
         return Err(at.error("Isolation", format!("`{}` only applies to Windows", spec.isolation)));
     }
@@ -165,7 +168,7 @@ fn write_container(spec: &ContainerSpec) -> wire::ContainerSpec {
 }
 
 /// The privileges, other than `NoNewPrivileges`, as values of `--security-opt`.
-fn read_security_options(privileges: wire::Privileges, at: &Place) -> ApiResult<Vec<String>> {
+fn read_security_options(privileges: wire::Privileges, at: &BodyPath) -> ApiResult<Vec<String>> {
     let mut options = Vec::new();
     let seccomp = privileges.seccomp.unwrap_or_default();
     let profile = seccomp.profile.0;
@@ -207,7 +210,7 @@ fn write_privileges(spec: &ContainerSpec) -> Option<wire::Privileges> {
     (spec.no_new_privileges || !spec.security_options.is_empty()).then_some(out)
 }
 
-fn read_placement(placement: wire::Placement, at: &Place) -> Placement {
+fn read_placement(placement: wire::Placement, at: &BodyPath) -> Placement {
     let spread: Vec<_> = placement
         .preferences
         .into_iter()

@@ -1,7 +1,7 @@
 //! Input from real clients is parsed and preserved; output matches Docker's types.
 
 use super::{cluster, container_in, container_out, local_out, node, service, service_spec, task};
-use crate::body::{Dialect, Place, Typed};
+use crate::body::{BodyPath, Dialect, Typed};
 use crate::error::ApiResult;
 use bollard_stubs::models as docker;
 use serde::Serialize;
@@ -43,7 +43,7 @@ fn sent() -> Vec<Sent> {
 /// Decodes a body, and converts it with `convert`.
 pub(super) fn read<T: DeserializeOwned, U>(
     body: &Value,
-    convert: impl FnOnce(T, &Place) -> ApiResult<U>,
+    convert: impl FnOnce(T, &BodyPath) -> ApiResult<U>,
 ) -> ApiResult<U> {
     let Typed(value, at) = Typed::of(body.clone(), Dialect::Docker(Default::default()))?;
     convert(value, &at)

@@ -1,6 +1,6 @@
 //! Reads and writes the cluster's settings for Traefik's labels, and what those labels open.
 
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::ClusterSpec;
 use shoal_model::control::LabelRouteChange;
@@ -12,7 +12,7 @@ use shoal_wire::v1::plan::Change;
 pub(crate) fn read(
     given: &ClusterSettings,
     base: &ClusterSpec,
-    at: &Place,
+    at: &BodyPath,
 ) -> ApiResult<TraefikSettings> {
     let switches_on = given.traefik_labels == Some(true) && !base.traefik_labels;
     let base = &base.traefik;

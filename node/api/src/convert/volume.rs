@@ -1,7 +1,7 @@
 //! The volumes of the cluster, and their settings.
 
 use super::mirror::Mirror;
-use crate::body::Place;
+use crate::body::BodyPath;
 use crate::error::ApiResult;
 use crate::time::rfc3339;
 use shoal_model::control::{NodeView, ServiceView};
@@ -11,8 +11,8 @@ use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof};
 use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
 use shoal_model::volume::{
-    BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Snapshots,
-    Source, Step, VolumePolicy,
+    BackupPolicy, CopyPolicy, DataSource, Fate, Layout, Operation, Repository, Retention, SlotKey,
+    Snapshots, Step, VolumePolicy,
 };
 use shoal_model::zone::Zone;
 use shoal_model::{Node, NodeId, NodeState, Service, ServiceId, Timestamp, Volume, VolumeId};
@@ -259,13 +259,13 @@ fn write_outcome(outcome: &Outcome) -> wire::EndedOperation {
     }
 }
 
-const fn kind(source: &Source) -> OperationKind {
+const fn kind(source: &DataSource) -> OperationKind {
     match source {
-        Source::Holder => OperationKind::Move,
-        Source::Copy => OperationKind::Failover,
-        Source::Backup { .. } => OperationKind::Restore,
-        Source::Empty => OperationKind::Reset,
-        Source::Local(_) => OperationKind::Adoption,
+        DataSource::Holder => OperationKind::Move,
+        DataSource::Copy => OperationKind::Failover,
+        DataSource::Backup { .. } => OperationKind::Restore,
+        DataSource::Empty => OperationKind::Reset,
+        DataSource::Local(_) => OperationKind::Adoption,
     }
 }
 
@@ -274,7 +274,10 @@ pub(crate) fn repository(location: String, secret: Option<String>) -> Repository
 }
 
 /// Fills in the defaults. The leader checks the values.
-pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResult<VolumePolicy> {
+pub(crate) fn read_policy(
+    policy: settings::VolumePolicy,
+    at: &BodyPath,
+) -> ApiResult<VolumePolicy> {
     if policy.backup.as_ref().is_some_and(|backup| backup.to.is_empty()) {
         return Err(at.error("Backup.To", "a backup needs a repository"));
     }

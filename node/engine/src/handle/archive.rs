@@ -11,7 +11,7 @@ use crate::images::rootfs::Root;
 use crate::info::ContainerInfo;
 use crate::requests::{ArchivePutOptions, PathStat};
 use nix::sys::statfs;
-use place::Place;
+use place::RootedPath;
 use shoal_image::ChunkReader;
 use shoal_model::Timestamp;
 use shoal_runtime::IdMap;
@@ -83,7 +83,7 @@ impl EngineHandle {
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         self.with_mounts(Arc::clone(&info), move || {
             let _lock = lock;
-            let place = Place::open(&info, root, lower, &path, Access::Write)?;
+            let place = RootedPath::open(&info, root, lower, &path, Access::Write)?;
             place.root.node(&place.path.join(".")).map_err(|err| path_error(&info, &path, err))?;
             let tar = ChunkReader::feed(tar);
             as_container_root(&place, || unpack(&place, &info, tar, options))
@@ -99,12 +99,12 @@ impl EngineHandle {
         info: Arc<ContainerInfo>,
         root: Option<Root>,
         path: &str,
-    ) -> Result<(Place, Node, PathStat)> {
+    ) -> Result<(RootedPath, Node, PathStat)> {
         let env = &self.engine.env;
         let path = path.to_owned();
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         self.with_mounts(Arc::clone(&info), move || {
-            let place = Place::open(&info, root, lower, &path, Access::Read)?;
+            let place = RootedPath::open(&info, root, lower, &path, Access::Read)?;
             let node = place.root.node(&place.path).map_err(|err| path_error(&info, &path, err))?;
             let target =
                 (node.kind() == Some(Kind::Symlink)).then(|| place.root.real_path(&place.path));
@@ -139,7 +139,7 @@ impl EngineHandle {
 }
 
 /// For a remapped container, `work` gets a thread of its own that creates files as the container's root.
-fn as_container_root(place: &Place, work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+fn as_container_root(place: &RootedPath, work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let Some(map) = &place.id_map else { return work() };
     let failed = |err| write_error(&place.path, err);
     std::thread::scope(|scope| {
@@ -155,7 +155,7 @@ fn as_container_root(place: &Place, work: impl FnOnce() -> Result<()> + Send) ->
 }
 
 fn unpack(
-    place: &Place,
+    place: &RootedPath,
     info: &ContainerInfo,
     mut tar: ChunkReader,
     options: ArchivePutOptions,

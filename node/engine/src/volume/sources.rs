@@ -45,7 +45,7 @@ struct Book {
 struct Held(Vec<PathBuf>);
 
 #[derive(Clone, Copy)]
-enum Source<'a> {
+enum MountBacking<'a> {
     Device { volume: &'a str },
     Image { id: &'a str },
     SharedMemory { bytes: u64 },
@@ -106,7 +106,7 @@ impl Sources {
     ) -> Result<()> {
         mount_images(points).await?;
         let mut wanted = sources(points);
-        let memory = Source::SharedMemory { bytes: host.shm_bytes() };
+        let memory = MountBacking::SharedMemory { bytes: host.shm_bytes() };
         wanted.extend(self.shared_memory(id, host).map(|path| (path, memory)));
         let held = self.hold_all(wanted).await?;
         self.book().runs.insert(id, (held, Arc::clone(points)));
@@ -159,7 +159,7 @@ impl Sources {
         Ok(())
     }
 
-    async fn hold_all(&self, wanted: Vec<(PathBuf, Source<'_>)>) -> Result<Held> {
+    async fn hold_all(&self, wanted: Vec<(PathBuf, MountBacking<'_>)>) -> Result<Held> {
         let mut held = Held(Vec::new());
         for (path, source) in wanted {
             let mut users = self.users(&path).lock_owned().await;
@@ -206,15 +206,15 @@ impl Sources {
         }
     }
 
-    async fn ensure_mounted(&self, path: PathBuf, source: Source<'_>) -> Result<()> {
+    async fn ensure_mounted(&self, path: PathBuf, source: MountBacking<'_>) -> Result<()> {
         if is_mounted(&path)? {
             return Ok(());
         }
         disk::create_dir_all(&path, 0o700)?;
         let failed = EngineError::disk("mount", path.clone());
         match source {
-            Source::Device { volume } => self.drivers.mount(volume).await,
-            Source::Image { id } => {
+            MountBacking::Device { volume } => self.drivers.mount(volume).await,
+            MountBacking::Image { id } => {
                 let image = self.images.resolve(id).map_err(|err| resolve_error(id, err))?;
                 let mut lower = match self.images.prepare_rootfs(&image).await {
                     Ok(layers) => layers.lower,
@@ -226,7 +226,7 @@ impl Sources {
                 blocking("image mount", move || rootfs::mount_at(&layers, &path).map_err(failed))
                     .await
             }
-            Source::SharedMemory { bytes } => {
+            MountBacking::SharedMemory { bytes } => {
                 let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
                 let data = format!("mode=1777,size={bytes}");
                 mount(Some("shm"), &path, Some("tmpfs"), flags, Some(data.as_str()))
@@ -257,11 +257,13 @@ async fn mount_images(points: &[MountPoint]) -> Result<()> {
     Ok(())
 }
 
-fn sources(points: &[MountPoint]) -> Vec<(PathBuf, Source<'_>)> {
+fn sources(points: &[MountPoint]) -> Vec<(PathBuf, MountBacking<'_>)> {
     let found = points.iter().filter_map(|point| {
         let source = match point.kind {
-            MountPointKind::Image => Source::Image { id: &point.image_id },
-            MountPointKind::Volume if point.has_device => Source::Device { volume: &point.name },
+            MountPointKind::Image => MountBacking::Image { id: &point.image_id },
+            MountPointKind::Volume if point.has_device => {
+                MountBacking::Device { volume: &point.name }
+            }
             MountPointKind::Volume | MountPointKind::Bind | MountPointKind::Tmpfs => return None,
         };
         Some((PathBuf::from(&point.source), source))

@@ -16,14 +16,14 @@ const RECORD_BYTES: usize = 512;
 const STRANGERS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum BudgetKey {
     Actions(Option<String>, Option<AuditVia>, AuditKind),
     Refusals(Option<String>, Option<AuditVia>),
     /// An address, and why it was turned away.
     Stranger(Option<IpAddr>, Option<String>),
 }
 
-impl Source {
+impl BudgetKey {
     /// How many records its bucket holds, and the time in which it loses one.
     const fn bucket(&self) -> (u32, Duration) {
         match self {
@@ -44,8 +44,8 @@ struct Bucket {
 /// The buckets of all sources. The store bounds the number of users.
 #[derive(Default)]
 pub(super) struct Budget {
-    users: BTreeMap<Source, Bucket>,
-    strangers: BTreeMap<Source, Bucket>,
+    users: BTreeMap<BudgetKey, Bucket>,
+    strangers: BTreeMap<BudgetKey, Bucket>,
 }
 
 impl Budget {
@@ -53,21 +53,21 @@ impl Budget {
     pub(super) fn admits(&mut self, record: &Record, bytes: usize, now: Timestamp) -> bool {
         let (buckets, source) = match record.journal() {
             AuditJournal::Strangers => {
-                let own = Source::Stranger(record.address.map(network), record.reason.clone());
+                let own = BudgetKey::Stranger(record.address.map(network), record.reason.clone());
                 // Scanners come from many addresses, and must not take the buckets of those who try to get in.
                 let has_room = self.strangers.len() < STRANGERS_MAX
                     && record.reason.as_deref() != Some(NO_CREDENTIAL);
                 let is_own = has_room || self.strangers.contains_key(&own);
                 (
                     &mut self.strangers,
-                    if is_own { own } else { Source::Stranger(None, record.reason.clone()) },
+                    if is_own { own } else { BudgetKey::Stranger(None, record.reason.clone()) },
                 )
             }
             AuditJournal::Refusals => {
-                (&mut self.users, Source::Refusals(record.user.clone(), record.via))
+                (&mut self.users, BudgetKey::Refusals(record.user.clone(), record.via))
             }
             AuditJournal::Actions | AuditJournal::Excess => {
-                (&mut self.users, Source::Actions(record.user.clone(), record.via, record.kind))
+                (&mut self.users, BudgetKey::Actions(record.user.clone(), record.via, record.kind))
             }
         };
         let (records, each) = source.bucket();

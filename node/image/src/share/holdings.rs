@@ -1,7 +1,7 @@
 //! The images that this node can give to others.
 
 use crate::content::ContentError;
-use crate::index::{Index, Origin, Standing};
+use crate::index::{Index, KeepReason, Origin};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
 use shoal_model::digest::Digest;
@@ -40,7 +40,7 @@ impl ImageStore {
         }
         let nameless = index.images.keys().filter(|id| !names.contains_key(id));
         let ids = names.keys().copied().chain(nameless);
-        let listed = ids.filter(|id| *index.standing(id) == Standing::Listed);
+        let listed = ids.filter(|id| *index.standing(id) == KeepReason::Listed);
         let holding = |id| self.inner.holding(&index, id, names.get(id).map_or(&[], Vec::as_slice));
         listed.filter_map(holding).take(HOLDINGS_MAX).collect()
     }
@@ -90,7 +90,7 @@ impl ImageStore {
     pub fn inventory(&self, image: &Digest) -> Result<Option<Inventory>, ContentError> {
         let index = self.inner.index();
         let keeps_it = |id: &&Digest| {
-            *index.standing(id) == Standing::Listed
+            *index.standing(id) == KeepReason::Listed
                 && index.origin(id).is_some_and(|origin| origin.kept.contains(image))
         };
         let id = index.pinned(image).or_else(|| index.images.keys().find(keeps_it));

@@ -3,8 +3,8 @@
 use super::outline::Outline;
 use crate::content::{ContentError, TmpPath, sync_dir};
 use crate::image::Layer;
-use crate::index::{ImageRecord, Index, Standing};
-use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
+use crate::index::{ImageRecord, Index, KeepReason};
+use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, LayerInput, StagedLayer, stage_layer};
 use crate::store::{Hold, ImageStore, LAYERS_AT_ONCE_MAX, layer_names};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -290,7 +290,8 @@ impl Intake {
         bytes_max: u64,
     ) -> Result<StagedLayer, LayerError> {
         let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX / 4);
-        let (mut job, _cancel) = self.store.job(layer, Source::Stream(receiver), Box::new(|_| {}));
+        let (mut job, _cancel) =
+            self.store.job(layer, LayerInput::Stream(receiver), Box::new(|_| {}));
         job.limits.total_bytes_max = job.limits.total_bytes_max.min(bytes_max);
         let mut feed = tokio::task::JoinSet::new();
         feed.spawn(Arc::clone(part).feed(sender).boxed());
@@ -308,7 +309,7 @@ fn list(
     Naming { name, home_made }: Naming,
 ) -> Result<(), ContentError> {
     let Outline { id, manifest, documents, .. } = outline;
-    let is_new = !index.images.contains_key(id) || *index.standing(id) != Standing::Listed;
+    let is_new = !index.images.contains_key(id) || *index.standing(id) != KeepReason::Listed;
     if let Some(layers) = layers {
         index.images.insert(id.clone(), ImageRecord { manifest: manifest.clone(), layers });
     }
@@ -316,7 +317,7 @@ fn list(
     let is_same = index.images.get(id).ok_or_else(gone)?.manifest == *manifest;
     let top = documents.first().map_or(manifest, |(digest, _)| digest);
     let notes = index.notes_mut(id);
-    notes.standing = Standing::Listed;
+    notes.standing = KeepReason::Listed;
     let shared = &mut notes.shared;
     if is_same {
         let indexes = documents.iter().map(|(digest, _)| digest).take_while(|it| *it != manifest);

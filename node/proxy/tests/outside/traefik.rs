@@ -15,7 +15,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::ingress::ProxyRoute;
 use shoal_model::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
-use shoal_traefik::{Input, Source, Translation};
+use shoal_traefik::{Definitions, Input, Translation};
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::path::Path;
@@ -122,10 +122,10 @@ fn translate(cases: &[Case], file: &str) -> Translation {
         entry_points: [("lan".to_owned(), EntryPoint::Private)].into(),
         ..TraefikSettings::default()
     };
-    let labelled =
-        services(cases).filter_map(|(id, spec)| Source::of_service(process::service(id), spec));
+    let labelled = services(cases)
+        .filter_map(|(id, spec)| Definitions::of_service(process::service(id), spec));
     let mut sources = Vec::from_iter(labelled);
-    sources.push(Source::of_file("file", &Labels::new(), file.as_bytes()).unwrap());
+    sources.push(Definitions::of_file("file", &Labels::new(), file.as_bytes()).unwrap());
     let sources = sources.iter().collect();
     shoal_traefik::translate(&Input { settings: &settings, sources, own_routes: Vec::new() })
 }

@@ -108,10 +108,10 @@ fn propagation(word: &str) -> Option<MsFlags> {
 pub(super) struct Prepared {
     destination: PathBuf,
     options: Options,
-    source: Source,
+    source: MountContent,
 }
 
-enum Source {
+enum MountContent {
     Tree(OwnedFd),
     FileSystem { kind: String, source: PathBuf },
     Cgroup(Vec<CgroupTree>),
@@ -176,16 +176,16 @@ pub(super) fn prepare(
                     ),
                 ));
             }
-            Source::Tree(linked.map_or_else(|| open_source(&source, &options, remap), Ok)?)
+            MountContent::Tree(linked.map_or_else(|| open_source(&source, &options, remap), Ok)?)
         } else if kind == "cgroup" || kind == "cgroup2" {
-            Source::Cgroup(cgroup_trees(layout, own_cgroups, cgroup_namespace)?)
+            MountContent::Cgroup(cgroup_trees(layout, own_cgroups, cgroup_namespace)?)
         } else if kind == "proc" || kind == "sysfs" {
             // In a user namespace, the kernel only allows these file systems while another of their kind is visible.
             let tree = new_mount(&kind, &kind, &options.data, options.set)
                 .map_err(|errno| failed(format_args!("create the file system `{kind}`"), errno))?;
-            Source::Tree(tree)
+            MountContent::Tree(tree)
         } else {
-            Source::FileSystem { kind, source }
+            MountContent::FileSystem { kind, source }
         };
         Ok(Prepared { destination: mount.destination().clone(), options, source })
     };
@@ -308,11 +308,11 @@ pub(super) fn mount_all(
         let failed = |errno| failed(format_args!("mount `{}`", destination.display()), errno);
         let mut below = Vec::new();
         let tree = match source {
-            Source::Tree(tree) => Ok(tree),
-            Source::FileSystem { kind, source } => {
+            MountContent::Tree(tree) => Ok(tree),
+            MountContent::FileSystem { kind, source } => {
                 new_mount(&kind, &source.to_string_lossy(), &options.data, options.set)
             }
-            Source::Cgroup(mut trees) => {
+            MountContent::Cgroup(mut trees) => {
                 before_cgroups()?;
                 if let Some(unified) = trees.pop_if(|tree| tree.name.is_empty()) {
                     hierarchy(unified, "cgroup2", options.set)

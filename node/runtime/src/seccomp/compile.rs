@@ -72,7 +72,7 @@ struct Comparison {
 
 /// The action for the numbers from one bound to the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
+enum RangeAction {
     Always(u32),
     ByArguments(Vec<Rule>),
 }
@@ -185,8 +185,8 @@ fn comparison(arg: &LinuxSeccompArg) -> Result<Comparison, SeccompError> {
 }
 
 /// First number of each range with its verdict, in order, beginning at `first`; neighbours differ.
-fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, Verdict)> {
-    let gap = Verdict::Always(default);
+fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, RangeAction)> {
+    let gap = RangeAction::Always(default);
     let mut bounds = vec![(first, gap.clone())];
     if rules.is_empty() {
         return bounds;
@@ -195,10 +195,10 @@ fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, Verd
         let number = rules[0].0;
         let rules = rules.iter().map(|(_, rule)| *rule);
         let verdict = match rules.clone().find(|rule| rule.args.is_empty()) {
-            Some(unconditional) => Verdict::Always(unconditional.action),
+            Some(unconditional) => RangeAction::Always(unconditional.action),
             None => {
                 let otherwise = Rule { action: default, args: Vec::new() };
-                Verdict::ByArguments(rules.cloned().chain([otherwise]).collect())
+                RangeAction::ByArguments(rules.cloned().chain([otherwise]).collect())
             }
         };
         match bounds.last_mut() {
@@ -208,7 +208,7 @@ fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, Verd
         bounds.push((number + 1, gap.clone()));
     }
     if let Some(last) = bounds.last_mut() {
-        last.1 = Verdict::Always(unknown_action(default));
+        last.1 = RangeAction::Always(unknown_action(default));
     }
     bounds.dedup_by(|next, previous| next.1 == previous.1);
     bounds
@@ -224,7 +224,7 @@ fn unknown_action(default: u32) -> u32 {
     }
 }
 
-fn section(code: &mut Vec<sock_filter>, arch: u32, bounds: &[(u32, Verdict)]) {
+fn section(code: &mut Vec<sock_filter>, arch: u32, bounds: &[(u32, RangeAction)]) {
     let body = search(bounds);
     code.push(jump(JUMP_EQ, arch, 1, 0));
     code.push(statement(JUMP, body.len() as u32 + 1));
@@ -233,7 +233,7 @@ fn section(code: &mut Vec<sock_filter>, arch: u32, bounds: &[(u32, Verdict)]) {
 }
 
 /// Code that returns the verdict of the number in the accumulator; it never falls off its end.
-fn search(bounds: &[(u32, Verdict)]) -> Vec<sock_filter> {
+fn search(bounds: &[(u32, RangeAction)]) -> Vec<sock_filter> {
     if let [(_, verdict)] = bounds {
         return verdict_code(verdict);
     }
@@ -253,10 +253,10 @@ fn search(bounds: &[(u32, Verdict)]) -> Vec<sock_filter> {
     code
 }
 
-fn verdict_code(verdict: &Verdict) -> Vec<sock_filter> {
+fn verdict_code(verdict: &RangeAction) -> Vec<sock_filter> {
     let rules = match verdict {
-        Verdict::Always(action) => return vec![statement(RETURN, *action)],
-        Verdict::ByArguments(rules) => rules,
+        RangeAction::Always(action) => return vec![statement(RETURN, *action)],
+        RangeAction::ByArguments(rules) => rules,
     };
     let mut code = Vec::new();
     for rule in rules {

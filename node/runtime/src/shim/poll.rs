@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The owner of a descriptor that is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum PollToken {
     Signals,
     Deadline,
     Listener,
@@ -29,11 +29,11 @@ pub(super) enum Source {
 #[derive(Default)]
 pub(super) struct Watch<'a> {
     fds: Vec<PollFd<'a>>,
-    sources: Vec<Source>,
+    sources: Vec<PollToken>,
 }
 
 impl<'a> Watch<'a> {
-    pub(super) fn add(&mut self, source: Source, fd: BorrowedFd<'a>, flags: PollFlags) {
+    pub(super) fn add(&mut self, source: PollToken, fd: BorrowedFd<'a>, flags: PollFlags) {
         self.fds.push(PollFd::new(fd, flags));
         self.sources.push(source);
     }
@@ -42,7 +42,7 @@ impl<'a> Watch<'a> {
     pub(super) fn wait(
         mut self,
         limit: Option<Duration>,
-    ) -> Result<Vec<(Source, PollFlags)>, Errno> {
+    ) -> Result<Vec<(PollToken, PollFlags)>, Errno> {
         // Rounding down would make the loop spin for the last millisecond.
         let timeout = limit.map_or(PollTimeout::NONE, |limit| {
             PollTimeout::try_from(limit.as_millis() + 1).unwrap_or(PollTimeout::MAX)

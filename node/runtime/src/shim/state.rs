@@ -1,7 +1,7 @@
 //! The shim's state and its loop.
 
 use super::connection::{Connection, Role, Stdin, is_own_user};
-use super::poll::{Deadline, Source, Watch};
+use super::poll::{Deadline, PollToken, Watch};
 use super::streams::{Null, READ_BYTES, Streams, Taken};
 use crate::cgroup::{self, Cgroup};
 use crate::container::{self, Ended, Message, ShimSide};
@@ -128,22 +128,22 @@ impl Shim {
         }
     }
 
-    fn wait(&self) -> Result<Vec<(Source, PollFlags)>, Errno> {
+    fn wait(&self) -> Result<Vec<(PollToken, PollFlags)>, Errno> {
         let mut watch = Watch::default();
-        watch.add(Source::Signals, self.signals.as_fd(), PollFlags::POLLIN);
-        watch.add(Source::Deadline, self.deadline.fd(), PollFlags::POLLIN);
-        watch.add(Source::Listener, self.listener.as_fd(), PollFlags::POLLIN);
+        watch.add(PollToken::Signals, self.signals.as_fd(), PollFlags::POLLIN);
+        watch.add(PollToken::Deadline, self.deadline.fd(), PollFlags::POLLIN);
+        watch.add(PollToken::Listener, self.listener.as_fd(), PollFlags::POLLIN);
         if let Some(sync) = &self.init_sync {
-            watch.add(Source::Init, sync.as_fd(), PollFlags::POLLIN);
+            watch.add(PollToken::Init, sync.as_fd(), PollFlags::POLLIN);
         }
         for exec in &self.execs {
             if let Some(sync) = &exec.sync {
-                watch.add(Source::Exec(exec.pid), sync.as_fd(), PollFlags::POLLIN);
+                watch.add(PollToken::Exec(exec.pid), sync.as_fd(), PollFlags::POLLIN);
             }
         }
         let full = self.connections.values().any(Connection::is_full);
         for (source, kind) in
-            [(Source::Stdout, StreamKind::Stdout), (Source::Stderr, StreamKind::Stderr)]
+            [(PollToken::Stdout, StreamKind::Stdout), (PollToken::Stderr, StreamKind::Stderr)]
         {
             if let Some(fd) = self.streams.output(kind).filter(|_| !full) {
                 watch.add(source, fd, PollFlags::POLLIN);
@@ -156,29 +156,29 @@ impl Shim {
             flags.set(PollFlags::POLLOUT, connection.wants_write());
             // A hang-up is reported without any flag.
             if !flags.is_empty() || self.ends_with(connection) {
-                watch.add(Source::Connection(*id), connection.fd(), flags);
+                watch.add(PollToken::Connection(*id), connection.fd(), flags);
             }
             stdin_waits |= matches!(connection.role, Role::Attached { stdin: true, .. })
                 && connection.holds_input();
         }
         if let Some(fd) = self.streams.input().filter(|_| stdin_waits) {
-            watch.add(Source::Stdin, fd, PollFlags::POLLOUT);
+            watch.add(PollToken::Stdin, fd, PollFlags::POLLOUT);
         }
         watch.wait(self.freeze_wait())
     }
 
-    fn handle(&mut self, source: Source, events: PollFlags, buffer: &mut [u8]) {
+    fn handle(&mut self, source: PollToken, events: PollFlags, buffer: &mut [u8]) {
         match source {
-            Source::Signals => self.reap(),
-            Source::Deadline => self.fence(),
-            Source::Listener => self.accept(),
-            Source::Init => self.hear_init(),
-            Source::Exec(pid) => self.hear_exec(pid),
-            Source::Stdout => self.take_output(StreamKind::Stdout, buffer),
-            Source::Stderr => self.take_output(StreamKind::Stderr, buffer),
+            PollToken::Signals => self.reap(),
+            PollToken::Deadline => self.fence(),
+            PollToken::Listener => self.accept(),
+            PollToken::Init => self.hear_init(),
+            PollToken::Exec(pid) => self.hear_exec(pid),
+            PollToken::Stdout => self.take_output(StreamKind::Stdout, buffer),
+            PollToken::Stderr => self.take_output(StreamKind::Stderr, buffer),
             // Writing happens after every round.
-            Source::Stdin => {}
-            Source::Connection(id) => {
+            PollToken::Stdin => {}
+            PollToken::Connection(id) => {
                 let is_client = self.connections.get(&id).is_some_and(|own| self.ends_with(own));
                 // Input that the program has not taken must not keep it alive.
                 if is_client && events.contains(PollFlags::POLLHUP) {

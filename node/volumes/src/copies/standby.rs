@@ -11,7 +11,7 @@ use shoal_engine::VolumeStage;
 use shoal_engine::btrfs::Store;
 use shoal_model::OperationId;
 use shoal_model::error::chain;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
 use std::convert::Infallible;
@@ -157,7 +157,7 @@ fn report(ctx: &Context, as_of: &Moment, epoch: Option<u64>, snapshots: &[String
 async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     let volume = ctx.volume();
     if volume.status.operation.is_some_and(|operation| {
-        operation.source == Source::Copy && operation.target == ctx.node_id
+        operation.source == DataSource::Copy && operation.target == ctx.node_id
     }) {
         return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
     }

@@ -20,7 +20,7 @@ use shoal_engine::{
 };
 use shoal_model::error::{chain, printable};
 use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
-use shoal_model::volume::rehearsal::Verdict;
+use shoal_model::volume::rehearsal::RehearsalOutcome;
 use shoal_spawn::blocking;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ pub(crate) struct Rehearser {
 }
 
 /// A verdict that ends a rehearsal before it has passed.
-type Step<T> = Result<T, Verdict>;
+type Step<T> = Result<T, RehearsalOutcome>;
 
 impl Rehearser {
     /// Removes what an earlier daemon has left, in the background.
@@ -73,10 +73,10 @@ impl Rehearser {
             this.clean_up().await;
             let outcome = this.attempt(&order, &cancel).await;
             this.clean_up().await;
-            Some(outcome.map_or_else(|verdict| verdict, Verdict::Passed))
+            Some(outcome.map_or_else(|verdict| verdict, RehearsalOutcome::Passed))
         });
         if let Ok(Some(verdict)) = work.await {
-            let has_passed = matches!(verdict, Verdict::Passed(_));
+            let has_passed = matches!(verdict, RehearsalOutcome::Passed(_));
             tracing::info!(volume = context.volume().name, has_passed, "a rehearsal has ended");
             context.report(|report| report.rehearsal = Some((id, verdict)));
         }
@@ -108,13 +108,15 @@ impl Rehearser {
         let (name, has_less_memory) = self.create(order).await?;
         let snapshot = watch.over(restore(&order.parts, &dirs)).await?;
         self.engine.start_container(&name).await.map_err(|err| match err {
-            EngineError::Start { exit_code: 126 | 127, .. } => Verdict::Failed(chain(&err)),
+            EngineError::Start { exit_code: 126 | 127, .. } => {
+                RehearsalOutcome::Failed(chain(&err))
+            }
             _ => unfit(&err),
         })?;
         let limit = COMMAND_TIME_MIN + Duration::from_secs(size_bytes >> 20);
         let ended = async {
             let late = |_| {
-                Verdict::Failed(format!(
+                RehearsalOutcome::Failed(format!(
                     "the command has not ended within {} hours",
                     limit.as_secs() / 3600
                 ))
@@ -140,7 +142,8 @@ impl Rehearser {
             memory_bytes.unwrap_or(0),
             &self.engine.options().data_root,
         );
-        let files = order.files.as_ref().map_err(|err| Verdict::Failed(err.to_string()))?;
+        let files =
+            order.files.as_ref().map_err(|err| RehearsalOutcome::Failed(err.to_string()))?;
         self.runtime.put_files(&task, files, None).await.map_err(|err| unfit(&err))?;
         let name = format!("{NAME_PREFIX}{}", order.id);
         let id = self
@@ -156,13 +159,13 @@ impl Rehearser {
     async fn judge(&self, name: &str, has_less_memory: bool) -> Step<()> {
         let state = self.engine.inspect(name).await.map_err(|err| unfit(&err))?.state;
         if state.interrupted || state.status.is_running() {
-            return Err(Verdict::Unfit("the command was interrupted".to_owned()));
+            return Err(RehearsalOutcome::Unfit("the command was interrupted".to_owned()));
         }
         if state.exit_code == 0 {
             return Ok(());
         }
         if state.oom_killed && has_less_memory {
-            return Err(Verdict::Unfit(
+            return Err(RehearsalOutcome::Unfit(
                 "the command needs more than half of the free memory".to_owned(),
             ));
         }
@@ -179,7 +182,7 @@ impl Rehearser {
         let cause = if state.oom_killed { ", out of memory" } else { "" };
         let text =
             format!("the command has ended with exit code {}{cause}: {output}", state.exit_code);
-        Err(Verdict::Failed(text.trim_end_matches([':', ' ']).to_owned()))
+        Err(RehearsalOutcome::Failed(text.trim_end_matches([':', ' ']).to_owned()))
     }
 
     /// Removes the containers, volumes and secrets of all rehearsals. The caller has the turn.
@@ -220,9 +223,9 @@ impl Watch<'_> {
     async fn over<T>(&self, step: impl Future<Output = Step<T>>) -> Step<T> {
         tokio::select! {
             biased;
-            () = self.cancel.cancelled() => Err(Verdict::Unfit("it was given up".to_owned())),
+            () = self.cancel.cancelled() => Err(RehearsalOutcome::Unfit("it was given up".to_owned())),
             () = crowded(self.data_root, self.reserve_bytes) => {
-                Err(Verdict::Unfit("its disk became short of room, which the tasks need more".to_owned()))
+                Err(RehearsalOutcome::Unfit("its disk became short of room, which the tasks need more".to_owned()))
             }
             outcome = step => outcome,
         }
@@ -237,7 +240,7 @@ fn reserve(data_root: &Path, order: &RehearsalOrder, size_bytes: u64) -> Step<u6
     let needed_bytes = reserve_bytes.saturating_add(size_bytes);
     if disk.free_bytes < needed_bytes {
         let [free, needed] = [disk.free_bytes >> 20, needed_bytes.div_ceil(1 << 20)];
-        return Err(Verdict::Unfit(format!(
+        return Err(RehearsalOutcome::Unfit(format!(
             "it has no room: {needed} MiB must be free, and {free} MiB are"
         )));
     }
@@ -258,7 +261,7 @@ async fn restore(parts: &[RehearsalPart], dirs: &[PathBuf]) -> Step<String> {
     let chosen = of_one_instant(&lists).ok_or_else(|| {
         let names =
             Vec::from_iter(parts.iter().map(|part| format!("`{}`", part.volume))).join(", ");
-        Verdict::Failed(format!(
+        RehearsalOutcome::Failed(format!(
             "the last backups of {names} are not of one instant, so a restore would need `--force`"
         ))
     })?;
@@ -266,7 +269,10 @@ async fn restore(parts: &[RehearsalPart], dirs: &[PathBuf]) -> Step<String> {
         // Without a lock, a prune may take a pack away from under the first attempt.
         if restic.restore(snapshot, dir).await.is_err() {
             empty(dir.clone()).await.map_err(|err| unfit(&err))?;
-            restic.restore(snapshot, dir).await.map_err(|err| Verdict::Failed(chain(&err)))?;
+            restic
+                .restore(snapshot, dir)
+                .await
+                .map_err(|err| RehearsalOutcome::Failed(chain(&err)))?;
         }
     }
     Ok(chosen.first().map(|snapshot| snapshot.id.clone()).unwrap_or_default())
@@ -301,7 +307,7 @@ async fn known_snapshots(restic: &Restic, part: &RehearsalPart) -> Step<Vec<Snap
     // This node may see another folder at that path than the holder does.
     if part.snapshots.first().and_then(find).is_none() {
         let location = &part.repository.location;
-        return Err(Verdict::Unfit(format!(
+        return Err(RehearsalOutcome::Unfit(format!(
             "repository `{location}` lacks the last backup of `{}`",
             part.volume
         )));
@@ -327,6 +333,6 @@ fn available_memory_bytes() -> Option<i64> {
     line.split_whitespace().next()?.parse::<i64>().ok()?.checked_mul(1_024)
 }
 
-fn unfit(err: &(dyn std::error::Error + 'static)) -> Verdict {
-    Verdict::Unfit(chain(err))
+fn unfit(err: &(dyn std::error::Error + 'static)) -> RehearsalOutcome {
+    RehearsalOutcome::Unfit(chain(err))
 }

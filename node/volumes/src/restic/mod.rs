@@ -18,7 +18,7 @@ use shoal_backoff::Backoff;
 use shoal_engine::sandbox::Bind;
 use shoal_model::volume::Programs;
 use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
-use shoal_model::volume::place::Place;
+use shoal_model::volume::place::RepositoryLocation;
 use shoal_model::volume::status::{Backups, MadeBackup};
 use shoal_model::{NodeId, Timestamp};
 use shoal_spawn::blocking;
@@ -104,13 +104,14 @@ impl Call<'_> {
 
 impl Restic {
     pub(crate) fn new(location: &str, credentials: &Credentials) -> Result<Self> {
-        let place = Place::parse(location);
+        let place = RepositoryLocation::parse(location);
         let place = place.map_err(|why| {
             VolumeError::Failed(format!("invalid location of a repository: {why}"))
         })?;
         let mut variables = credentials.variables.0.clone();
         let known_hosts = variables.remove(SSH_KNOWN_HOSTS);
-        let folder = matches!(place, Place::Folder(_)).then(|| PathBuf::from(location));
+        let folder =
+            matches!(place, RepositoryLocation::Folder(_)).then(|| PathBuf::from(location));
         let inside = if folder.is_some() { FOLDER } else { location };
         let fixed = [("RESTIC_REPOSITORY", inside), ("HOME", "/"), ("TZ", "UTC")];
         variables.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -123,7 +124,7 @@ impl Restic {
             hostname: "shoal".to_owned(),
             gives_way: false,
         };
-        if let Place::Sftp { login, port } = place {
+        if let RepositoryLocation::Sftp { login, port } = place {
             let (Some(key), Some(known_hosts)) = (&credentials.ssh_key, known_hosts) else {
                 return Err(VolumeError::Failed(format!(
                     "`{location}` needs a line {SSH_KNOWN_HOSTS}=… and a private key among the credentials"

@@ -10,7 +10,7 @@ use super::packet::{Link, Packet};
 use super::report::Firewall;
 use super::tables::{BaseChain, Hook, Table};
 use crate::Transport;
-use crate::nft::{Batch, Family, NftError, Rule, Session, Verdict};
+use crate::nft::{Batch, Family, NftError, PacketVerdict, Rule, Session};
 use crate::plan::LinkNames;
 use std::io;
 use std::process::{Command, Stdio};
@@ -66,7 +66,7 @@ impl Accepts<'_> {
     fn rules(&self, table: &Table, hook: Hook) -> Vec<(String, Rule)> {
         let mut rules = Vec::new();
         let mut add = |what: String, rule: Rule| {
-            rules.push((format!("{}{what}", self.mark), rule.ends(Verdict::Accept)));
+            rules.push((format!("{}{what}", self.mark), rule.ends(PacketVerdict::Accept)));
         };
         for link in self.links.iter().filter(|_| hook == Hook::Forward) {
             let name = link.pattern();

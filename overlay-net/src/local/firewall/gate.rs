@@ -11,8 +11,8 @@ use super::tables::{BaseChain, Hook, Table};
 use crate::Transport;
 use crate::nft::keys::Chains;
 use crate::nft::{
-    ChainHook, ChainKind, ChainModel, Element, Expr, Family, Meta, REG0, Rule, SetDefinition, Side,
-    Verdict,
+    ChainHook, ChainKind, ChainModel, Element, Expr, Family, Meta, PacketVerdict, REG0, Rule,
+    SetDefinition, Side,
 };
 use crate::plan::{GROUP_BITS, GROUP_MASK};
 use std::collections::BTreeMap;
@@ -104,7 +104,7 @@ fn entrance(family: Family, own: &[OwnLink], ports: &str) -> Vec<Rule> {
     let inside = inside.into_iter().chain(own.iter().map(OwnLink::entering));
     let published = own.iter().map(|link| link.leaving().family(family).destination_was_changed());
     let published = published.map(|rule| rule.goes_to(ports));
-    inside.map(|rule| rule.ends(Verdict::Accept)).chain(published).collect()
+    inside.map(|rule| rule.ends(PacketVerdict::Accept)).chain(published).collect()
 }
 
 /// The rules for connections that come in by `link`. There are none if the chain accepts them all.
@@ -116,7 +116,7 @@ fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec
     });
     for (transport, decisions) in all.iter().filter(|(_, it)| !it.accepts_all()) {
         for (flows, accepted) in &decisions.verdicts {
-            let verdict = if *accepted { Verdict::Accept } else { Verdict::Drop };
+            let verdict = if *accepted { PacketVerdict::Accept } else { PacketVerdict::Drop };
             let matches = matching(family, *transport, flows).into_iter();
             rules.extend(matches.map(|rule| rule.ends(verdict)));
         }

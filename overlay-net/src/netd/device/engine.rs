@@ -106,7 +106,7 @@ impl Drops {
 
 /// The source of a poll event.
 #[derive(Clone, Copy)]
-enum Source {
+enum PollToken {
     Wake,
     Tun,
     UdpIpv4,
@@ -168,14 +168,14 @@ impl Engine {
     }
 
     fn watch_all(&self) -> nix::Result<()> {
-        let event = |source: Source| EpollEvent::new(EpollFlags::EPOLLIN, source as u64);
-        self.epoll.add(&self.wake, event(Source::Wake))?;
-        self.epoll.add(&self.tun, event(Source::Tun))?;
+        let event = |source: PollToken| EpollEvent::new(EpollFlags::EPOLLIN, source as u64);
+        self.epoll.add(&self.wake, event(PollToken::Wake))?;
+        self.epoll.add(&self.tun, event(PollToken::Tun))?;
         self.watch_udp()
     }
 
     fn watch_udp(&self) -> nix::Result<()> {
-        for (end, source) in self.udp.ends().zip([Source::UdpIpv4, Source::UdpIpv6]) {
+        for (end, source) in self.udp.ends().zip([PollToken::UdpIpv4, PollToken::UdpIpv6]) {
             let event = EpollEvent::new(EpollFlags::EPOLLIN, source as u64);
             self.epoll.add(end, event)?;
         }
@@ -202,9 +202,9 @@ impl Engine {
             };
             for event in &events[..count] {
                 match event.data() {
-                    source if source == Source::Tun as u64 => self.drain_tun(),
-                    source if source == Source::UdpIpv4 as u64 => self.drain_udp(false),
-                    source if source == Source::UdpIpv6 as u64 => self.drain_udp(true),
+                    source if source == PollToken::Tun as u64 => self.drain_tun(),
+                    source if source == PollToken::UdpIpv4 as u64 => self.drain_udp(false),
+                    source if source == PollToken::UdpIpv6 as u64 => self.drain_udp(true),
                     _ => {
                         if self.obey() {
                             return;

@@ -3,7 +3,7 @@
 use super::target::{Target, joined, parts};
 use shoal_model::traefik::TraefikSettings;
 use shoal_model::{Labels, ServiceId, ServiceSpec};
-use shoal_traefik::{Input, Source, translate};
+use shoal_traefik::{Definitions, Input, translate};
 
 pub(super) const TARGET: Target = Target {
     name: "traefik",
@@ -14,7 +14,7 @@ pub(super) const TARGET: Target = Target {
 
 fn run(input: &[u8]) {
     let parts = parts(input);
-    let mut sources = Vec::from_iter(Source::of_file("file", &Labels::new(), parts[0]).ok());
+    let mut sources = Vec::from_iter(Definitions::of_file("file", &Labels::new(), parts[0]).ok());
     for (number, part) in (1..).zip(&parts[1..]) {
         let text = String::from_utf8_lossy(part);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
@@ -24,7 +24,7 @@ fn run(input: &[u8]) {
             labels: labels.collect(),
             ..Default::default()
         };
-        sources.extend(Source::of_service(ServiceId::from_bits(number), &spec));
+        sources.extend(Definitions::of_service(ServiceId::from_bits(number), &spec));
     }
     for is_reviewed in [false, true] {
         let settings =

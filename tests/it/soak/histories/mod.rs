@@ -16,7 +16,7 @@ use super::{Journal, insist, managers, number_from};
 use crate::harness::{TestCluster, with_disks};
 use client::Client;
 use futures_util::FutureExt;
-use judge::{Verdict, judge};
+use judge::{HistoryVerdict, judge};
 use load::{KEYS, Load};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -116,7 +116,7 @@ mod long {
             let history = Arc::new(History::new());
             let run = async {
                 record_under_faults(test, &history, &journal, length, seed).await;
-                if let Verdict::Wrong(why) = judge(&history, &journal.dir, "history") {
+                if let HistoryVerdict::Wrong(why) = judge(&history, &journal.dir, "history") {
                     panic!("{why}");
                 }
                 enough_has_happened(test, &history, &journal);

@@ -1,7 +1,7 @@
 //! Shows that the judge can fail. Clients that cheat add one wrong answer to the history of a real cluster.
 
 use super::client::Client;
-use super::judge::{Verdict, judge};
+use super::judge::{HistoryVerdict, judge};
 use super::record::{Event, History, Outcome, Register};
 use crate::harness::{SOON, eventually, with_cluster};
 use std::path::Path;
@@ -31,7 +31,7 @@ fn or_retry<T>(answer: Option<T>) -> Result<T, String> {
 
 fn expect_wrong(history: &History, dir: &Path, name: &str, words: &str) {
     let verdict = judge(history, dir, name);
-    let is_found = matches!(&verdict, Verdict::Wrong(text) if text.contains(words));
+    let is_found = matches!(&verdict, HistoryVerdict::Wrong(text) if text.contains(words));
     assert!(is_found, "{name}: expected `{words}`, but the verdict is {verdict:?}");
 }
 
@@ -61,7 +61,7 @@ mod long {
             .await;
             let newest = read().await;
             let verdict = judge(&history, test.dir(), "honest");
-            assert!(matches!(verdict, Verdict::Correct), "{verdict:?}");
+            assert!(matches!(verdict, HistoryVerdict::Correct), "{verdict:?}");
 
             // This client answers a read from the watch of the manager that is cut off.
             let start = history.now();
@@ -84,7 +84,7 @@ mod long {
             assert_eq!(cut_off.write(&newest).await, Some(Outcome::Unknown));
             read().await;
             let verdict = judge(&history, test.dir(), "unknown-write");
-            assert!(matches!(verdict, Verdict::Correct), "{verdict:?}");
+            assert!(matches!(verdict, HistoryVerdict::Correct), "{verdict:?}");
             for entry in history.entries.lock().iter_mut().filter(|entry| entry.manager == follower)
             {
                 if let Event::Write { outcome, .. } = &mut entry.event {

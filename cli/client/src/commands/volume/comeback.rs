@@ -20,7 +20,7 @@ const START_MAX: Duration = Duration::from_secs(600);
 
 /// Where a service stands on one node.
 #[derive(Debug, PartialEq, Eq)]
-enum Standing {
+enum ServiceOnNode {
     Serving,
     /// It wants no task there, as a job between its runs.
     Idle,
@@ -82,20 +82,20 @@ async fn await_service(
         }
         let standing = standing(&progress, &own);
         // A task may crash between the two reads of one look, so it takes a second look to be sure.
-        let is_confirmed = std::mem::replace(&mut was_serving, standing == Standing::Serving);
+        let is_confirmed = std::mem::replace(&mut was_serving, standing == ServiceOnNode::Serving);
         match standing {
-            Standing::Idle => {}
-            Standing::Serving if !is_confirmed => return Ok(Look::Soon),
-            Standing::Serving => eprintln!("Service `{service}` serves again."),
-            Standing::Unplaced if began.elapsed() > PLACEMENT_MAX => {
+            ServiceOnNode::Idle => {}
+            ServiceOnNode::Serving if !is_confirmed => return Ok(Look::Soon),
+            ServiceOnNode::Serving => eprintln!("Service `{service}` serves again."),
+            ServiceOnNode::Unplaced if began.elapsed() > PLACEMENT_MAX => {
                 eprintln!("WARNING: the data is in place, but service `{service}` can't start yet: {explain}");
             }
-            Standing::Starting if began.elapsed() > START_MAX => {
+            ServiceOnNode::Starting if began.elapsed() > START_MAX => {
                 return Err(CliError::NotConverged(format!(
                     "the data is in place, but service `{service}` is still not ready: {explain}"
                 )));
             }
-            Standing::Starting | Standing::Unplaced => {
+            ServiceOnNode::Starting | ServiceOnNode::Unplaced => {
                 if !std::mem::replace(&mut is_announced, true) {
                     eprintln!("{service}: waiting until it serves");
                 }
@@ -119,14 +119,14 @@ const fn is_wanted(task: &Task) -> bool {
 }
 
 /// `own` are the service's tasks on the volume's node. The API shows a task as running only while it is ready.
-fn standing(progress: &Progress, own: &[Task]) -> Standing {
+fn standing(progress: &Progress, own: &[Task]) -> ServiceOnNode {
     let wanted = Vec::from_iter(own.iter().filter(|task| is_wanted(task)));
     let all_run = wanted.iter().all(|task| task.status.state == TaskState::Running);
     match progress.phase {
-        Phase::Converged if wanted.is_empty() => Standing::Idle,
-        Phase::Settling => Standing::Starting,
-        _ if wanted.is_empty() => Standing::Unplaced,
-        _ if all_run => Standing::Serving,
-        _ => Standing::Starting,
+        Phase::Converged if wanted.is_empty() => ServiceOnNode::Idle,
+        Phase::Settling => ServiceOnNode::Starting,
+        _ if wanted.is_empty() => ServiceOnNode::Unplaced,
+        _ if all_run => ServiceOnNode::Serving,
+        _ => ServiceOnNode::Starting,
     }
 }

@@ -8,7 +8,7 @@ use super::neighbours::with_service_name;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::is_named_after;
 use shoal_model::secret::SecretKind;
-use shoal_model::volume::place::Place;
+use shoal_model::volume::place::RepositoryLocation;
 use shoal_model::volume::{
     BackupPolicy, CopyPolicy, Repository, Retention, Snapshots, VolumePolicy,
 };
@@ -146,7 +146,7 @@ impl Check<'_> {
         if own.any(|found| self.is_own(found.stack()) && has_it(&found.policy)) {
             return;
         }
-        if let Err(why) = Place::parse(location) {
+        if let Err(why) = RepositoryLocation::parse(location) {
             return self.refuse("Backup.To", why);
         }
         let can_read = self.may_use_secret(SecretKind::Secret, secret);

@@ -139,11 +139,11 @@ fn a_forged_snapshot_does_not_complete_an_instant() {
     let (volume, mut listed) = world("k1 u1");
     listed.iter_mut().for_each(|backup| backup.instant = Some(OperationId::from_bits(7)));
     let criteria = Criteria { pick: &Pick::Undisputed, until: None, listed_at: NOW, now: NOW };
-    let other = Judged { standing: Standing::Known, ..Judged::foreign(&listed[0]) };
+    let other = Judged { standing: SnapshotStanding::Known, ..Judged::foreign(&listed[0]) };
     let beside = |listed: &[ListedBackup]| {
         let candidates = Candidates::new(Some(&volume), &Vec::from_iter(listed));
         candidates.beside(&other, &criteria).map(|entry| entry.standing)
     };
-    assert_eq!(beside(&listed), Some(Standing::Known));
+    assert_eq!(beside(&listed), Some(SnapshotStanding::Known));
     assert_eq!(beside(&listed[1..]), None);
 }

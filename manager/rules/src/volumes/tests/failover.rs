@@ -3,7 +3,7 @@
 use super::fixture::{NOW, armed, bound, in_use, node, state_with, user, volume, with, with_btrfs};
 use crate::volumes::failover::{NoFailover, automatic, plan};
 use shoal_model::node::ManagerStatus;
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::{Cluster, ClusterSpec, NodeState, OperationId, RaftNodeId, testing};
 use shoal_store::Entity;
 use std::sync::Arc;
@@ -79,8 +79,8 @@ fn a_volume_apart_follows_a_failover_with_its_data_while_the_holder_lives() {
         let source = |part| failover.operation(part, OperationId::from_bits(1), NOW).source;
         failover.parts.iter().map(source).collect::<Vec<_>>()
     };
-    assert_eq!(sources(false), [Source::Copy, Source::Holder]);
-    assert_eq!(sources(true), [Source::Copy, Source::Empty]);
+    assert_eq!(sources(false), [DataSource::Copy, DataSource::Holder]);
+    assert_eq!(sources(true), [DataSource::Copy, DataSource::Empty]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::requests::volume_data::{cancel, replacement};
 use crate::volumes::changes::operation;
 use crate::{Failure, IdSource};
 use shoal_model::control::request::ReplaceVolumeData;
-use shoal_model::volume::{Operation, Source, Step};
+use shoal_model::volume::{DataSource, Operation, Step};
 use shoal_model::{NodeState, OperationId, Volume};
 use shoal_store::Entity;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use std::sync::Arc;
 #[test]
 fn data_is_replaced_only_if_what_the_user_says_of_its_holder_can_be_true() {
     for (source, holder, is_said_off, refusal) in [
-        (Source::Holder, NodeState::Ready, false, None),
-        (Source::Holder, NodeState::Down, true, Some("does not answer")),
-        (Source::Copy, NodeState::Ready, false, Some("has newer data than any copy")),
-        (Source::Copy, NodeState::Down, false, Some("may still be running")),
-        (Source::Copy, NodeState::Down, true, None),
-        (Source::Empty, NodeState::Ready, false, None),
-        (Source::Empty, NodeState::Ready, true, Some("so it is not off")),
-        (Source::Empty, NodeState::Down, false, Some("may still be running")),
-        (Source::Empty, NodeState::Down, true, None),
+        (DataSource::Holder, NodeState::Ready, false, None),
+        (DataSource::Holder, NodeState::Down, true, Some("does not answer")),
+        (DataSource::Copy, NodeState::Ready, false, Some("has newer data than any copy")),
+        (DataSource::Copy, NodeState::Down, false, Some("may still be running")),
+        (DataSource::Copy, NodeState::Down, true, None),
+        (DataSource::Empty, NodeState::Ready, false, None),
+        (DataSource::Empty, NodeState::Ready, true, Some("so it is not off")),
+        (DataSource::Empty, NodeState::Down, false, Some("may still be running")),
+        (DataSource::Empty, NodeState::Down, true, None),
     ] {
         check(replace(&data(None), source, holder, is_said_off), refusal);
     }
@@ -37,7 +37,7 @@ fn an_operation_gives_way_only_if_it_is_stuck_after_its_switch() {
         (Step::Activating, NodeState::Down, None),
     ] {
         let is_said_off = holder == NodeState::Down;
-        check(replace(&data(Some(step)), Source::Empty, holder, is_said_off), refusal);
+        check(replace(&data(Some(step)), DataSource::Empty, holder, is_said_off), refusal);
     }
 }
 
@@ -80,14 +80,14 @@ fn check(outcome: Result<(), Failure>, refusal: Option<&str>) {
 /// A volume on node 1 with a copy on node 2, and perhaps at this step of a move.
 fn data(step: Option<Step>) -> Volume {
     let mut data = Volume { materialized: true, ..armed(60, &[(2, 1)]) };
-    let begun = operation(OperationId::from_bits(1), Source::Holder, node(2), NOW);
+    let begun = operation(OperationId::from_bits(1), DataSource::Holder, node(2), NOW);
     data.status.operation = step.map(|step| Operation { step, ..begun });
     data
 }
 
 fn replace(
     data: &Volume,
-    source: Source,
+    source: DataSource,
     holder: NodeState,
     holder_is_off: bool,
 ) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use shoal_model::control::{ControlRequest, WatchEvent, WatchKind, WatchRequest, 
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::stack::{Item, Stage};
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::restore::{
@@ -181,8 +181,8 @@ async fn a_deployer_makes_only_its_own_stack_and_begins_no_adoption() {
         volume.status.operation = Some(operation(OperationId::MIN, source, NODE, Timestamp(1)));
         gate.admit_writes(&state, &[StoreAction::Update(Object::Volume(Box::new(volume)))]).is_ok()
     };
-    let adoption = Source::Local(LocalData::Folder("/etc".to_owned()));
-    assert_eq!([Source::Empty, adoption].map(may_begin), [true, false]);
+    let adoption = DataSource::Local(LocalData::Folder("/etc".to_owned()));
+    assert_eq!([DataSource::Empty, adoption].map(may_begin), [true, false]);
 }
 
 #[tokio::test]

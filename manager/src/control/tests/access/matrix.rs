@@ -7,7 +7,7 @@ use shoal_model::one_off::OneOffSpec;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{Content, DeployOptions, Item, StackService};
-use shoal_model::volume::Source;
+use shoal_model::volume::DataSource;
 use shoal_model::volume::restore::{Goal, NamedVolume, Pick};
 use shoal_model::{
     DeploymentId, NetworkId, OperationId, SecretId, ServiceId, ServiceSpec, TaskId, Timestamp,
@@ -236,14 +236,15 @@ fn volume_writes(stack: Stack) -> Vec<ControlRequest> {
 
 /// The forms of a deployer's requests that need an admin even in its own stack.
 fn beyond_the_stack() -> Vec<ControlRequest> {
-    let folder = Source::Local(shoal_model::volume::found::LocalData::Folder("/etc".to_owned()));
+    let folder =
+        DataSource::Local(shoal_model::volume::found::LocalData::Folder("/etc".to_owned()));
     let choice = shoal_model::volume::status::BackupChoice {
         volume: SHOP.named("data"),
         volume_id: None,
         snapshot: Some("abcdef".to_owned()),
         at: None,
     };
-    let any_snapshot = Source::Backup { repository: SHOP.repository(), choice };
+    let any_snapshot = DataSource::Backup { repository: SHOP.repository(), choice };
     vec![
         ask::ReplaceVolumeData { holder_is_off: true, ..reset(SHOP) }.into(),
         ask::ReplaceVolumeData { source: folder, ..reset(SHOP) }.into(),
@@ -260,7 +261,7 @@ fn reset(stack: Stack) -> ask::ReplaceVolumeData {
     ask::ReplaceVolumeData {
         volume_id: VolumeId::from_bits(stack.bits),
         id: OperationId::from_bits(NEW),
-        source: Source::Empty,
+        source: DataSource::Empty,
         target: None,
         holder_is_off: false,
         force: false,

@@ -32,13 +32,13 @@ enum ListenError {
 }
 
 /// The port and the digest of its root. Connections that were made to another one must end.
-type Place = (u16, [u8; 32]);
+type PortIdentity = (u16, [u8; 32]);
 
 /// Serves the port whenever it is open. Never returns; dropping the future closes the port.
 pub(crate) async fn serve(options: PortOptions, api: Api, table: Table) {
     let PortOptions { ops, page, report } = options;
     let requests = Arc::new(Requests::new(api, table, page));
-    let mut open: Option<(Place, Listener)> = None;
+    let mut open: Option<(PortIdentity, Listener)> = None;
     loop {
         let changed = ops.setup_changed();
         let setup = ops.setup();
@@ -63,13 +63,13 @@ pub(crate) async fn serve(options: PortOptions, api: Api, table: Table) {
     }
 }
 
-fn place_of(setup: &PortSetup) -> Place {
+fn place_of(setup: &PortSetup) -> PortIdentity {
     (setup.port.number, shoal_transport::ca::sha256(&setup.port.root.certificate_der))
 }
 
 /// Opens the port, or gives it the certificates of `setup`.
 fn follow(
-    open: &mut Option<(Place, Listener)>,
+    open: &mut Option<(PortIdentity, Listener)>,
     setup: PortSetup,
     requests: &Arc<Requests>,
 ) -> Result<(), ListenError> {

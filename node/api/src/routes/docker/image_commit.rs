@@ -1,6 +1,6 @@
 //! Images made of containers.
 
-use crate::body::{Place, Typed};
+use crate::body::{BodyPath, Typed};
 use crate::caller::Permission::Write;
 use crate::convert::image_out::{SETTINGS, is_set};
 use crate::convert::{common, container_out, image_in};
@@ -55,7 +55,7 @@ async fn commit(
 }
 
 /// The body is a container's configuration. Its other fields have no place in an image.
-fn merge(settings: &mut Settings, body: ContainerConfig, at: &Place) -> ApiResult<()> {
+fn merge(settings: &mut Settings, body: ContainerConfig, at: &BodyPath) -> ApiResult<()> {
     for (key, text) in
         [("User", body.user), ("WorkingDir", body.working_dir), ("StopSignal", body.stop_signal)]
     {

@@ -27,7 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// Whose log is wanted.
-struct Source {
+struct LogOwner {
     subject: Subject,
     stack: Option<String>,
     tty: bool,
@@ -42,7 +42,7 @@ async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Param
         )));
     }
     let stack = task.stack().map(str::to_owned);
-    let source = Source { subject: Subject::Task(task.id), stack, tty: task.spec.container.tty };
+    let source = LogOwner { subject: Subject::Task(task.id), stack, tty: task.spec.container.tty };
     logs(&api, source, vec![task], origin, &params).await
 }
 
@@ -51,19 +51,19 @@ async fn service_logs(State(api): State<Api>, Path(id): Path<String>, params: Pa
     let tasks = cluster::tasks(&api, Some(service.id), None).await?;
     let tty = service.spec.task.container.tty || tasks.iter().any(|task| task.spec.container.tty);
     let stack = service.stack().map(str::to_owned);
-    logs(&api, Source { subject: Subject::Service(service.id), stack, tty }, tasks, None, &params)
+    logs(&api, LogOwner { subject: Subject::Service(service.id), stack, tty }, tasks, None, &params)
         .await
 }
 
 /// With `origin`, the only task is the row of a replaced container.
 async fn logs(
     api: &Api,
-    source: Source,
+    source: LogOwner,
     tasks: Vec<Task>,
     origin: Option<Origin>,
     params: &Params,
 ) -> ApiResult {
-    let Source { subject, tty, .. } = source;
+    let LogOwner { subject, tty, .. } = source;
     let options = super::container_io::log_options(params)?;
     let format = LineFormat {
         tty,

@@ -1,6 +1,6 @@
 //! Services.
 
-use crate::body::{Place, Typed};
+use crate::body::{BodyPath, Typed};
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::service::{self, ServiceDetail};
@@ -146,7 +146,7 @@ pub(crate) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, Networ
 async fn read_spec(
     api: &Api,
     body: wire::ServiceSpec,
-    at: &Place,
+    at: &BodyPath,
     stored: Option<&ServiceSpec>,
 ) -> ApiResult<ServiceSpec> {
     let mut read = service_spec::read(body, at)?;

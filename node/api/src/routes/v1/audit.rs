@@ -196,12 +196,12 @@ struct Search {
     api: Api,
     query: Query,
     out: mpsc::Sender<AuditLine>,
-    places: BTreeMap<Option<NodeId>, Place>,
+    places: BTreeMap<Option<NodeId>, AuditCursor>,
 }
 
 /// How far a node's records have come.
 #[derive(Default)]
-struct Place {
+struct AuditCursor {
     after: Option<Timestamp>,
     /// Its silence was reported, and is not reported again until it has answered.
     is_silent: bool,
@@ -274,7 +274,7 @@ impl Search {
                 Some(AuditLine::Record(Box::new(record.published(&id, &peer.name))))
             }
             Item::End(newest) => {
-                *place = Place { after: place.after.max(Some(newest)), is_silent: false };
+                *place = AuditCursor { after: place.after.max(Some(newest)), is_silent: false };
                 None
             }
             Item::Failed(err) => (!std::mem::replace(&mut place.is_silent, true))

@@ -1,7 +1,7 @@
 //! The volumes of the cluster. The leader decides everything: this only finds, converts and asks.
 
 use super::repositories;
-use crate::body::{Dialect, Place};
+use crate::body::{BodyPath, Dialect};
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::volume::{self, Surroundings};
@@ -18,7 +18,7 @@ use shoal_model::control::request::{
 };
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::status::BackupChoice;
-use shoal_model::volume::{Repository, Source};
+use shoal_model::volume::{DataSource, Repository};
 use shoal_model::{NodeId, OperationId, Volume, VolumeId};
 use shoal_wire::docker::volume_policy::VolumePolicy;
 use shoal_wire::v1::review::{HELD_VOLUMES, REVIEW_POLICY, Warnings};
@@ -68,14 +68,14 @@ async fn remove(api: Api, call: V1) -> ApiResult<()> {
 }
 
 async fn set_policy(api: Api, call: V1<(), wire::PolicyChange>) -> ApiResult<()> {
-    let at = Place::root(Dialect::Shoal);
+    let at = BodyPath::root(Dialect::Shoal);
     let before = Box::new(volume::read_policy(call.body.before, &at.field("Before"))?);
     let policy = Box::new(volume::read_policy(call.body.policy, &at.field("Policy"))?);
     ask(&api, UpdateVolume { id: find(&api, &call.name).await?.id, before, policy }).await
 }
 
 async fn review_policy(api: Api, call: V1<(), VolumePolicy>) -> ApiResult<Warnings> {
-    let policy = Box::new(volume::read_policy(call.body, &Place::root(Dialect::Shoal))?);
+    let policy = Box::new(volume::read_policy(call.body, &BodyPath::root(Dialect::Shoal))?);
     let change = PlannedChange::VolumePolicy { id: find(&api, &call.name).await?.id, policy };
     Ok(Warnings { warnings: cluster::review(&api, change, false).await? })
 }
@@ -91,12 +91,12 @@ async fn held(api: Api, call: V1) -> ApiResult<Vec<wire::Volume>> {
 async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
     let wire::NewOperation { id, kind, node, node_is_off, force, backup } = call.body;
     let source = match (kind, backup) {
-        (OperationKind::Move, None) => Source::Holder,
-        (OperationKind::Failover, None) => Source::Copy,
-        (OperationKind::Reset, None) => Source::Empty,
+        (OperationKind::Move, None) => DataSource::Holder,
+        (OperationKind::Failover, None) => DataSource::Copy,
+        (OperationKind::Reset, None) => DataSource::Empty,
         (OperationKind::Restore, Some(backup)) => {
             let (repository, choice) = read_backup(&api, backup).await?;
-            Source::Backup { repository, choice }
+            DataSource::Backup { repository, choice }
         }
         (OperationKind::Conversion, _) => {
             return Err(ApiError::field("Kind", "a volume is converted by giving it copies"));

@@ -9,7 +9,7 @@ use crate::state::Api;
 use shoal_model::certificate::ApiAccess;
 use shoal_model::control::request::{ChangeEntrance, FindNode, GetEntrance, LeaveEntrance};
 use shoal_model::entrance::{
-    EntranceChange, Fault, HOLD_DEFAULT, IngressNodeView, LeaveProgress, Standing,
+    EntranceChange, Fault, HOLD_DEFAULT, IngressNodeView, LeaveProgress, NodeStanding,
 };
 use shoal_model::floating::{FloatingView, Mover, MoverKind};
 use shoal_model::quote::with_quote;
@@ -114,12 +114,12 @@ fn node_out(node: &IngressNodeView, now: Timestamp) -> wire::IngressNode {
         in_service: node.is_in_service,
         standing: match member.map(|member| member.standing) {
             None => wire::IngressStanding::Idle,
-            Some(Standing::Serving) => wire::IngressStanding::Serving,
-            Some(Standing::Drained) => wire::IngressStanding::Drained,
-            Some(Standing::Recovering) => wire::IngressStanding::Recovering,
-            Some(Standing::Blocked) => wire::IngressStanding::Blocked,
-            Some(Standing::Leaving) => wire::IngressStanding::Leaving,
-            Some(Standing::Failed) => wire::IngressStanding::Failed,
+            Some(NodeStanding::Serving) => wire::IngressStanding::Serving,
+            Some(NodeStanding::Drained) => wire::IngressStanding::Drained,
+            Some(NodeStanding::Recovering) => wire::IngressStanding::Recovering,
+            Some(NodeStanding::Blocked) => wire::IngressStanding::Blocked,
+            Some(NodeStanding::Leaving) => wire::IngressStanding::Leaving,
+            Some(NodeStanding::Failed) => wire::IngressStanding::Failed,
         },
         reason: reason(node, now),
         since: since.map(Timestamp::rfc3339),
@@ -145,11 +145,11 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
         (_, _, Some(departure)) => {
             format!("it returns after a restart, or in {} s", departure.until.since(now).as_secs())
         }
-        _ if member.standing == Standing::Blocked => {
+        _ if member.standing == NodeStanding::Blocked => {
             "a firewall keeps visitors out, or it has no path to tasks: see `shoal status`"
                 .to_owned()
         }
-        _ if member.standing == Standing::Recovering => {
+        _ if member.standing == NodeStanding::Recovering => {
             format!("it must serve for another {} s", member.steady_at.since(now).as_secs() + 1)
         }
         _ if member.is_balanced => "a load balancer checks it".to_owned(),

@@ -1,6 +1,6 @@
 //! The routes of the cluster's proxies.
 
-use crate::body::{Dialect, Place};
+use crate::body::{BodyPath, Dialect};
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert;
@@ -31,7 +31,7 @@ async fn list(api: Api, call: V1<wire::RoutesQuery>) -> ApiResult<Vec<wire::Rout
 
 async fn plan_label_routes(api: Api, call: V1<(), ClusterSettings>) -> ApiResult<wire::LabelPlan> {
     let base = cluster::cluster(&api).await?.spec;
-    let settings = convert::traefik::read(&call.body, &base, &Place::root(Dialect::Shoal))?;
+    let settings = convert::traefik::read(&call.body, &base, &BodyPath::root(Dialect::Shoal))?;
     let write = |route: LabelRoute| wire::LabelRoute {
         name: route.name,
         source: route.source,

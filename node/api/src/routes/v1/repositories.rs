@@ -12,7 +12,7 @@ use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::place::is_same_place;
 use shoal_model::volume::programs::check_programs;
 use shoal_model::volume::restore::ListKey;
-use shoal_model::volume::{Source, VolumePolicy};
+use shoal_model::volume::{DataSource, VolumePolicy};
 use shoal_model::{Node, NodeId, NodeState, Volume};
 use shoal_queries::questions::ListBackups;
 
@@ -55,8 +55,8 @@ fn written(policy: &VolumePolicy) -> Option<&Repository> {
 
 fn restored_from(volume: &Volume) -> Option<&Repository> {
     match &volume.status.last_operation.as_ref().filter(|outcome| outcome.error.is_none())?.source {
-        Source::Backup { repository, .. } => Some(repository),
-        Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
+        DataSource::Backup { repository, .. } => Some(repository),
+        DataSource::Holder | DataSource::Copy | DataSource::Empty | DataSource::Local(_) => None,
     }
 }
 

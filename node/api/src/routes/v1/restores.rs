@@ -18,7 +18,7 @@ use http::{StatusCode, Uri};
 use shoal_model::control::request::{GetBackupCredentials, RehearseVolume, RestoreVolumes};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::ListedBackup;
-use shoal_model::volume::history::Standing;
+use shoal_model::volume::history::SnapshotStanding;
 use shoal_model::volume::restore::{
     BackupList, Decision, FilePart, FileQuery, Goal, ListKey, NamedVolume, Pick, RestoreAnswer,
 };
@@ -251,7 +251,7 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
         let others: BTreeSet<_> = others.collect();
         listed.retain(|backup| backup.volume_id.is_none_or(|maker| !others.contains(&maker)));
     }
-    let mut standings = vec![Standing::Foreign; listed.len()];
+    let mut standings = vec![SnapshotStanding::Foreign; listed.len()];
     let mut sizes = vec![None; listed.len()];
     for volume in volumes {
         let named = listed.iter().enumerate().filter(|(_, backup)| backup.volume == volume.name);
@@ -272,7 +272,7 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
 
 fn write_listed(
     backup: ListedBackup,
-    standing: Standing,
+    standing: SnapshotStanding,
     size_bytes: Option<u64>,
 ) -> volume::ListedBackup {
     volume::ListedBackup {
@@ -282,10 +282,10 @@ fn write_listed(
         volume_id: backup.volume_id.map(|id| id.to_string()),
         host: backup.host,
         standing: match standing {
-            Standing::Known => BackupStanding::Known,
-            Standing::Older => BackupStanding::Older,
-            Standing::Unrecorded => BackupStanding::Unrecorded,
-            Standing::Foreign => BackupStanding::Foreign,
+            SnapshotStanding::Known => BackupStanding::Known,
+            SnapshotStanding::Older => BackupStanding::Older,
+            SnapshotStanding::Unrecorded => BackupStanding::Unrecorded,
+            SnapshotStanding::Foreign => BackupStanding::Foreign,
         },
         with: backup.with,
         instant: backup.instant.map(|id| id.to_string()),

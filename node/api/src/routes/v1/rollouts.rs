@@ -1,7 +1,7 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::shoal::write_refusal;
-use crate::body::{Dialect, Place};
+use crate::body::{BodyPath, Dialect};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
 use crate::convert::mirror::Mirror as _;
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
     let body = call.body;
-    let at = Place::root(Dialect::Shoal);
+    let at = BodyPath::root(Dialect::Shoal);
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
     for spec in at.each("Networks", body.networks, local_network::cluster_network)? {

@@ -2,7 +2,7 @@
 
 use super::binds;
 use super::rollouts::write_plan;
-use crate::body::{Dialect, Place, Typed};
+use crate::body::{BodyPath, Dialect, Typed};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, stack_out};
@@ -267,7 +267,7 @@ impl Reader<'_> {
             let (id, spec) = found.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, missing))?;
             return Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: true })));
         };
-        let at = Place::root(Dialect::Shoal);
+        let at = BodyPath::root(Dialect::Shoal);
         let spec = local_network::cluster_network(spec, &at)?;
         let id = found.as_ref().map_or_else(|| NetworkId::from_bits(rand::random()), |it| it.0);
         if found.is_none() {
@@ -278,7 +278,7 @@ impl Reader<'_> {
     }
 
     async fn service(&mut self, service: wire::StackService) -> ApiResult<Content> {
-        let at = Place::root(Dialect::Shoal);
+        let at = BodyPath::root(Dialect::Shoal);
         let read = service_spec::read(service.spec, &at)?;
         let keeps_replicas = read.lacks_replicas;
         let mut spec = complete(self.api, read.resolve(&self.networks)?).await?;
@@ -312,7 +312,7 @@ fn read_secret(kind: SecretKind, secret: wire::StackSecret) -> ApiResult<Content
     let (spec, data) = match secret.spec {
         Some(spec) => {
             let has_data = spec.data.is_some();
-            let (spec, data) = secret::read(kind, spec, &Place::root(Dialect::Shoal))?;
+            let (spec, data) = secret::read(kind, spec, &BodyPath::root(Dialect::Shoal))?;
             (*spec, if has_data { SecretData::New(data) } else { SecretData::Unknown })
         }
         None => {

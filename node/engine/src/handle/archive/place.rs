@@ -19,7 +19,7 @@ use std::time::Duration;
 const END_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Where a path of a container is: a root and the path below it.
-pub(super) struct Place {
+pub(super) struct RootedPath {
     pub(super) root: Root,
     pub(super) path: PathBuf,
     /// The name that clients see: the last component of the requested path.
@@ -30,7 +30,7 @@ pub(super) struct Place {
     pub(super) id_map: Option<shoal_runtime::IdMap>,
 }
 
-impl Place {
+impl RootedPath {
     /// `running` is from [`current`]. Blocks.
     pub(super) fn open(
         info: &ContainerInfo,
