@@ -26,12 +26,25 @@ const SERVER: Server = Server {
 };
 
 fn main() -> ExitCode {
+    if cfg!(panic = "unwind") {
+        abort_on_panic();
+    }
     shoal_spawn::runtime::release_memory_with(allocator::release_free_pages);
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
         None => daemon::run_if_invoked(SERVE_PAGE)
             .unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
     }
+}
+
+/// The quick build unwinds, because it shares its crates with the tests. A panic must still end the
+/// whole process, as in the optimised builds, and not only one of its tasks.
+fn abort_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
 }
 
 /// The bundle when this is a shim as the daemon starts it. There is one per container: it takes neither the time nor

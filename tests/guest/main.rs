@@ -85,7 +85,7 @@ fn programs(names: &[String]) -> Result<Vec<(String, PathBuf)>> {
     command.current_dir(root).args(["test", "--no-run"]);
     command.arg("--message-format=json-render-diagnostics");
     // All, whatever is wanted: with other packages cargo would build other variants of what they share.
-    command.arg("--workspace").env("CARGO_PROFILE_DEV_PANIC", "unwind");
+    command.arg("--workspace");
     command.stderr(std::process::Stdio::inherit());
     let output = command.output().context("failed to run cargo")?;
     if !output.status.success() {

@@ -1,7 +1,7 @@
 //! The cases of `cargo xtask guest` that run the product on Debian's kernels for ARM. Their scripts are in
 //! `tests/guest/arm`.
 
-use crate::commands::{cargo_for_tests, example, root, run, target_dir};
+use crate::commands::{quick_build, root, run, target_dir};
 use crate::machine::{install, require_root};
 use crate::toolchain::{Target, Toolchain};
 use anyhow::Result;
@@ -49,8 +49,7 @@ pub(crate) fn run_case(name: &str, binary: &Path) -> Result<()> {
     let mut script = Command::new(root().join("tests/guest/arm/run.sh"));
     script.env("CARGO_TARGET_DIR", target_dir()?).arg(name).arg(binary);
     if name == MIXED {
-        run(&mut cargo_for_tests(&["build", "--workspace", "--bin", "shoal"]))?;
-        script.arg(example("", "debug")?.with_file_name("shoal"));
+        script.arg(quick_build()?);
     }
     run(&mut script)
 }

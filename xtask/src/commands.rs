@@ -4,9 +4,6 @@ use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
-pub(crate) const UNWIND: (&str, &str) = ("CARGO_PROFILE_DEV_PANIC", "unwind");
-
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -59,12 +56,13 @@ pub(crate) fn without_package(command: &mut Command) -> &mut Command {
     command
 }
 
-/// Gives the programs beside the tests the same profile, so that they share all crates.
-pub(crate) fn cargo_for_tests(args: &[&str]) -> Command {
-    let mut command = cargo(&[]);
-    command.args(args.first()).args(["--profile", "test"]).args(args.iter().skip(1));
-    command.env(UNWIND.0, UNWIND.1);
-    command
+/// Makes the quick build of `shoal`, and returns its path.
+///
+/// Cargo chooses the features of all crates by what it is asked for. With the whole workspace and
+/// any example it takes those of the tests, which then reuse every crate of this build.
+pub(crate) fn quick_build() -> Result<PathBuf> {
+    run(&mut cargo(&["build", "--workspace", "--bin", "shoal", "--example", "shim"]))?;
+    Ok(example("", "debug")?.with_file_name("shoal"))
 }
 
 /// An example that was built.

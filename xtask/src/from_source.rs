@@ -1,7 +1,7 @@
 //! The two commands of a newcomer: `install` puts an optimised `shoal` on the `PATH`, and `demo` shows a quick build.
 
 use crate::binaries::{self, file_name, native_target, needs_container, target_named};
-use crate::commands::cargo;
+use crate::commands::{quick_build, root};
 use crate::machine::is_installed;
 use crate::toolchain::Target;
 use crate::web;
@@ -11,6 +11,7 @@ use std::io::IsTerminal as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const SERVERS: [Target; 2] = [Target::LinuxAmd64, Target::LinuxArm64];
 const NO_DOCKER: &str = "a Mac needs Docker to build a server's binary. Or run `cargo xtask build \
@@ -117,10 +118,11 @@ pub(crate) fn demo(flags: &[&str]) -> Result<()> {
         bail!("the demo needs Linux. `cargo xtask install` builds the client for this computer");
     }
     let has_page = web::build_if_possible();
-    let mut demo = cargo(&["run", "--", "playground", "demo"]);
+    let mut demo = Command::new(quick_build()?);
+    demo.args(["playground", "demo"]).current_dir(root());
     // Without a terminal, nobody would end it.
     if has_page && std::io::stdin().is_terminal() && !flags.contains(&"--ui") {
         demo.arg("--ui");
     }
-    Err(demo.args(flags).exec()).context("failed to run cargo")
+    Err(demo.args(flags).exec()).context("failed to run `shoal`")
 }

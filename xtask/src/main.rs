@@ -26,7 +26,7 @@ mod web;
 
 use anyhow::{Result, bail};
 use clients::Variables;
-use commands::{UNWIND, cargo, cargo_for_tests, example, root, run, without_package};
+use commands::{cargo, example, root, run, without_package};
 use machine::{install, is_installed, require_root};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -423,14 +423,13 @@ fn check() -> Result<()> {
 
 fn check_with_compiler() -> Result<()> {
     let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    // Not with the profile `test`, which makes clippy see programs only as tests.
-    run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
+    run(&mut cargo(&lints))?;
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
     // rustdoc needs every crate checked. With the variables that `cargo clippy` sets, cargo takes what that has just made.
     let sysroot = commands::output(Command::new("rustc").args(["--print", "sysroot"]))?;
     doc.env("RUSTC_WORKSPACE_WRAPPER", Path::new(sysroot.trim()).join("bin/clippy-driver"));
     doc.env("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
-    run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
+    run(doc.env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 fn check_without_compiler() -> Result<()> {
@@ -537,8 +536,7 @@ fn guest(words: &[&str]) -> Result<()> {
 /// Builds the product and the program that makes the guest, and runs that.
 fn native_guest(further: &[&str]) -> Result<()> {
     install_packages(GUEST_PACKAGES)?;
-    let mut build =
-        cargo_for_tests(&["build", "--workspace", "--bin", "shoal", "--example", "guest"]);
+    let mut build = cargo(&["build", "--workspace", "--bin", "shoal", "--example", "guest"]);
     run(&mut build)?;
     let guest = example("guest", "debug")?;
     let others: Vec<_> = further.iter().filter(|word| **word != reboot::NAME).collect();

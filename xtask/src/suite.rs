@@ -3,7 +3,7 @@
 //! A module `ci` or `long` in a test's path chooses its lane. `.config/nextest.toml` says how many
 //! tests run at a time, and for how long.
 
-use crate::commands::{UNWIND, cargo, cargo_for_tests, output, root, run, without_package};
+use crate::commands::{cargo, output, root, run, without_package};
 use crate::{tools, web};
 use anyhow::Result;
 use std::process::Command;
@@ -79,7 +79,7 @@ impl Suite {
     /// packages has other features, and would compile the dependencies again.
     pub(crate) fn build() -> Result<Self> {
         web::build_if_stale()?;
-        let mut build = cargo_for_tests(&["build", "--workspace", "--bins", "--tests"]);
+        let mut build = cargo(&["build", "--workspace", "--bins", "--tests"]);
         run(build.args(["--example", "shim", "--example", "netd", "--example", "serve"]))?;
         Ok(Self(()))
     }
@@ -107,9 +107,9 @@ impl Suite {
 
     fn nextest(&self, verb: &str, tests: &Tests) -> Result<Command> {
         let mut command = nextest(verb)?;
-        command.args(["--cargo-profile", "test", "--workspace", "--bins", "--tests"]);
+        command.args(["--workspace", "--bins", "--tests"]);
         let tests = tests.without(&Tests::impossible_here());
-        command.arg("--filterset").arg(&tests.0).env(UNWIND.0, UNWIND.1);
+        command.arg("--filterset").arg(&tests.0);
         Ok(command)
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Writes its arguments to its log. `build` makes a program that names its target, unless there is a file `broken`.
+/// `build` makes a program that names its target, unless there is a file `broken`.
 const CARGO: &str = include_str!("stand_in_cargo.sh");
 
 /// A home folder with xtask in its target directory, and a `PATH` without Node.js.
@@ -74,8 +74,7 @@ fn install_puts_the_program_on_the_path_and_leaves_no_servers_binary_of_an_earli
 #[test]
 fn the_demo_needs_no_node_and_without_a_terminal_waits_for_nobody() {
     let computer = Computer::new();
+    std::os::unix::fs::symlink("/bin/echo", computer.path("target/host/debug/shoal")).unwrap();
     let (succeeded, printed) = computer.xtask(&["demo", "--keep"]);
-    assert!(succeeded, "{printed}");
-    let calls = fs::read_to_string(computer.path("cargo.log")).unwrap();
-    assert_eq!(calls, "run -- playground demo --keep\n");
+    assert!(succeeded && printed.ends_with("\nplayground demo --keep\n"), "{printed}");
 }

@@ -1,6 +1,6 @@
 #!/bin/sh
-echo "$*" >>"$HOME/cargo.log"
-[ "$1" = build ] || exit 0
+# The demo's build names no target.
+case "$*" in build*--target*) ;; *) exit 0 ;; esac
 [ ! -e "$HOME/broken" ] || exit 1
 while [ "$1" != --target ]; do shift; done
 mkdir -p "$HOME/target/$2/$4"
