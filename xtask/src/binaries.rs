@@ -8,9 +8,26 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const PROFILE: &str = "dist";
 /// The release is built in this image too.
 const IMAGE: &str = "rust:1-bookworm";
+
+/// How much a build optimises. These are profiles of `Cargo.toml`.
+#[derive(Clone, Copy)]
+pub(crate) enum Profile {
+    /// Each crate by itself, which keeps all cores busy and needs little memory.
+    Release,
+    /// The program as a whole, for packages.
+    Dist,
+}
+
+impl Profile {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Release => "release",
+            Self::Dist => "dist",
+        }
+    }
+}
 
 /// Debian's name of the target's processor.
 pub(crate) fn architecture(target: Target) -> &'static str {
@@ -56,27 +73,27 @@ pub(crate) fn target_of(binary: &Path) -> Result<Target> {
     })
 }
 
-/// `cargo xtask build PLATFORM`
-pub(crate) fn build_named(name: &str) -> Result<()> {
-    let binary = build(target_named(name)?)?;
+/// `cargo xtask build PLATFORM [dist|release]`
+pub(crate) fn build_named(name: &str, profile: Profile) -> Result<()> {
+    let binary = build(target_named(name)?, profile)?;
     println!("\nthe binary is `{}`", binary.display());
     Ok(())
 }
 
 /// Builds into `target/binaries`, with the dashboard that is in `web/dist`, and returns the file.
-pub(crate) fn build(target: Target) -> Result<PathBuf> {
+pub(crate) fn build(target: Target, profile: Profile) -> Result<PathBuf> {
     let dir = target_dir()?.join("binaries");
     fs::create_dir_all(&dir)?;
     let name = file_name(env!("CARGO_PKG_VERSION"), target);
     if needs_container(target) {
-        build_in_container(target, &dir, &name)?;
+        build_in_container(target, profile, &dir, &name)?;
     } else {
         let (package, program) = if target.is_mac() {
             ("shoal-portable", "shoal-portable")
         } else {
             ("shoal-cli", "shoal")
         };
-        let built = Toolchain::install(target)?.build(package, program, PROFILE)?;
+        let built = Toolchain::install(target)?.build(package, program, profile.name())?;
         fs::copy(&built, dir.join(&name))
             .with_context(|| format!("failed to copy `{}`", built.display()))?;
     }
@@ -90,11 +107,12 @@ pub(crate) fn needs_container(target: Target) -> bool {
 
 /// The container has the Mac's own processor, and compiles for the other one without emulation. Two volumes keep the
 /// crates and the compiler's results for the next time.
-fn build_in_container(target: Target, dir: &Path, name: &str) -> Result<()> {
+fn build_in_container(target: Target, profile: Profile, dir: &Path, name: &str) -> Result<()> {
     let script = format!(
-        "rustup toolchain install; rustup target add {}; cargo xtask build {}; cp /build/binaries/{name} /out/",
+        "rustup toolchain install; rustup target add {}; cargo xtask build {} {}; cp /build/binaries/{name} /out/",
         target.triple(),
-        platform(target)
+        platform(target),
+        profile.name()
     );
     let mounts = [
         format!("type=bind,source={},target=/shoal,readonly", root().canonicalize()?.display()),

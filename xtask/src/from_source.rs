@@ -1,6 +1,6 @@
 //! The two commands of a newcomer: `install` puts an optimised `shoal` on the `PATH`, and `demo` shows a quick build.
 
-use crate::binaries::{self, file_name, native_target, needs_container, target_named};
+use crate::binaries::{self, Profile, file_name, native_target, needs_container, target_named};
 use crate::commands::{quick_build, root};
 use crate::machine::is_installed;
 use crate::toolchain::Target;
@@ -25,8 +25,9 @@ pub(crate) fn install(dir: Option<&str>, architectures: &[&str]) -> Result<()> {
     fs::create_dir_all(&dir).with_context(|| format!("failed to make `{}`", dir.display()))?;
     let has_page = web::build_if_possible();
     // Everything is built before anything is replaced, so that a failure leaves programs that belong together.
-    let client = binaries::build(native)?;
-    let built = servers.iter().map(|server| Ok((*server, binaries::build(*server)?)));
+    let client = binaries::build(native, Profile::Release)?;
+    let built =
+        servers.iter().map(|server| Ok((*server, binaries::build(*server, Profile::Release)?)));
     let built: Vec<(Target, PathBuf)> = built.collect::<Result<_>>()?;
 
     println!();

@@ -25,6 +25,7 @@ mod upgrade;
 mod web;
 
 use anyhow::{Result, bail};
+use binaries::Profile;
 use clients::Variables;
 use commands::{cargo, example, root, run, without_package};
 use machine::{install, is_installed, require_root};
@@ -63,8 +64,9 @@ usage: cargo xtask COMMAND
   web              build the dashboard into web/dist, for the next build of `shoal` to embed (needs Node.js and npm)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
-  build PLATFORM   build the optimised binary into target/binaries, with the dashboard that `web` has built:
-                   linux-amd64, linux-arm64, macos-amd64 or macos-arm64
+  build PLATFORM [dist|release]
+                   build the optimised binary into target/binaries, with the dashboard that `web` has built:
+                   linux-amd64, linux-arm64, macos-amd64 or macos-arm64; as for a package, or with `release` as `install` does
   package [BINARY…]
                    make archives, Debian packages and checksums in target/package, from these binaries or else from a
                    build for this machine; for a release also install.sh and Homebrew's formula (installs lintian)
@@ -246,7 +248,10 @@ fn main() -> ExitCode {
         ["demo", flags @ ..] => from_source::demo(flags),
         ["install", "--dir", dir, servers @ ..] => from_source::install(Some(dir), servers),
         ["install", servers @ ..] => from_source::install(None, servers),
-        ["build", platform] => binaries::build_named(platform),
+        ["build", platform] | ["build", platform, "dist"] => {
+            binaries::build_named(platform, Profile::Dist)
+        }
+        ["build", platform, "release"] => binaries::build_named(platform, Profile::Release),
         ["package", binaries @ ..] => package::package(binaries),
         ["guest", reboot::NAME, binary] if Path::new(binary).is_file() => {
             require_root().and_then(|()| reboot::reboot(Path::new(binary)))

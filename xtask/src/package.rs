@@ -33,7 +33,7 @@ pub(crate) fn package(given: &[&str]) -> Result<()> {
     let mut files: Vec<PathBuf> = given.iter().map(PathBuf::from).collect();
     if files.is_empty() {
         web::build()?;
-        files.push(binaries::build(native_target()?)?);
+        files.push(binaries::build(native_target()?, binaries::Profile::Dist)?);
     }
     let mut found: Vec<(Target, PathBuf)> = Vec::new();
     for file in files {
