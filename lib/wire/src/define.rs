@@ -10,13 +10,17 @@ macro_rules! objects {
 
 /// Like `objects!`, for objects whose names follow another of serde's `rename_all` rules.
 macro_rules! objects_named {
-    ($case:literal; $(
+    ($case:literal; $($objects:tt)*) => {
+        $crate::define::objects_named! { $case, derive(); $($objects)* }
+    };
+    ($case:literal, $for_each:meta; $(
         $(#[$meta:meta])*
         pub struct $name:ident { $($(#[$kept_meta:meta])* $kept:ident: $kept_type:ty),* $(,)? }
         $(omitempty { $($(#[$field_meta:meta])* $field:ident: $field_type:ty),* $(,)? })?
     )*) => {$(
         #[derive(Debug, Clone, Default, PartialEq)]
-        #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[$for_each]
         #[serde(default, rename_all = $case)]
         $(#[$meta])*
         pub struct $name {
@@ -33,7 +37,12 @@ macro_rules! objects_named {
 /// Declares an enum whose values are words in JSON, on the command line and in messages. The first is the default, and
 /// `| ""` after it lets the empty text stand for it.
 macro_rules! words {
-    ($(
+    ($($enums:tt)*) => { $crate::define::words_with! { derive(); $($enums)* } };
+}
+
+/// Like `words!`, with one more attribute for each enum.
+macro_rules! words_with {
+    ($for_each:meta; $(
         $(#[$meta:meta])*
         pub enum $name:ident {
             $first:ident = $first_word:literal $(| $alias:literal)?
@@ -41,7 +50,8 @@ macro_rules! words {
         }
     )*) => {$(
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[$for_each]
         $(#[$meta])*
         pub enum $name {
             #[default]
@@ -80,7 +90,23 @@ macro_rules! words {
     )*};
 }
 
-pub(crate) use {objects, objects_named, words};
+pub(crate) use {objects, objects_named, words, words_with};
+
+/// The same macros for the types of the OpenAPI document, which also get a JSON schema. Schemas are
+/// slow to compile, so a type of Docker's API derives one only if `/shoal/v1` uses it.
+pub(crate) mod with_schema {
+    macro_rules! objects_with_schema {
+        ($($objects:tt)*) => {
+            $crate::define::objects_named! { "PascalCase", derive(schemars::JsonSchema); $($objects)* }
+        };
+    }
+
+    macro_rules! words_with_schema {
+        ($($enums:tt)*) => { $crate::define::words_with! { derive(schemars::JsonSchema); $($enums)* } };
+    }
+
+    pub(crate) use {objects_with_schema as objects, words_with_schema as words};
+}
 
 /// An enum whose values are words.
 pub trait Word: Copy + 'static {

@@ -2,7 +2,6 @@
 
 use super::image::Descriptor;
 use crate::define::objects_named;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -68,7 +67,7 @@ impl Message {
 }
 
 /// A result for programs.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "PascalCase")]
 pub enum Aux {
     /// A build, or one of its stages, has made this image.
@@ -97,7 +96,7 @@ pub enum Aux {
 }
 
 /// What happened to a step of a build.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StepEvent {
     /// The following steps build for this platform.

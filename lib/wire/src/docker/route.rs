@@ -41,13 +41,16 @@ const STICKY_COOKIE_DEFAULT: &str = "shoal_task";
 
 words! {
     /// How the proxy speaks to the tasks. With `http` and `https`, only gRPC uses HTTP/2. `h2` is HTTP/2 with TLS.
+    #[derive(schemars::JsonSchema)]
     pub enum RouteProtocol { Http = "http", H2c = "h2c", Https = "https", H2 = "h2" }
     /// Whether a route is served over HTTPS, or only over HTTP.
+    #[derive(schemars::JsonSchema)]
     pub enum RouteTls { On = "on", Off = "off" }
 }
 
 objects! {
     /// Sends the requests for a host, or for a path of it, to a port of the service's tasks.
+    #[derive(schemars::JsonSchema)]
     pub struct Route {
         /// A host name. It may begin with `*.`, which stands for one label.
         host: String,
@@ -94,6 +97,7 @@ objects! {
     }
 
     /// Which pages of other origins a browser lets read the responses of a route.
+    #[derive(schemars::JsonSchema)]
     pub struct RouteCors {
         /// Each is `SCHEME://HOST[:PORT]`, or `*` for all.
         origins: Vec<String>,
@@ -111,6 +115,7 @@ objects! {
     }
 
     /// How many requests one client may send to a route, on each ingress node.
+    #[derive(schemars::JsonSchema)]
     pub struct RouteRateLimit {
         /// In each period, in the long run.
         requests: u32,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 words! {
     /// Where a run of a scheduled job stands.
+    #[derive(schemars::JsonSchema)]
     pub enum RunState {
         Waiting = "waiting",
         Running = "running",
@@ -18,8 +19,10 @@ words! {
         Skipped = "skipped",
     }
     /// What an update does when too many of its tasks fail.
+    #[derive(schemars::JsonSchema)]
     pub enum FailureAction { Pause = "pause" | "", Continue = "continue", Rollback = "rollback" }
     /// Whether an old task stops before its replacement starts.
+    #[derive(schemars::JsonSchema)]
     pub enum UpdateOrder { StopFirst = "stop-first" | "", StartFirst = "start-first" }
     /// Whether a service's name resolves to a virtual address or to its tasks.
     pub enum EndpointMode { Vip = "vip" | "", DnsRoundRobin = "dnsrr" }
@@ -99,6 +102,7 @@ objects! {
     }
 
     /// How a service with a route is updated: what its spec says, and the defaults for the rest.
+    #[derive(schemars::JsonSchema)]
     pub struct UpdateRules {
         order: UpdateOrder,
         failure_action: FailureAction,

@@ -31,6 +31,7 @@ words! {
     /// What happens when a run of a job is due before the last one has ended.
     pub enum Overlap { Skip = "skip", Queue = "queue", Replace = "replace" }
     /// Whether tasks reach the cloud's metadata service without asking for it.
+    #[derive(schemars::JsonSchema)]
     pub enum CloudMetadata { Closed = "closed", Open = "open" }
 }
 
@@ -101,14 +102,13 @@ objects! {
     /// Shoal's own settings of a port of mode `ingress`.
     pub struct PortSettings {} omitempty {
         /// The addresses of the nodes that it is published on; empty: all.
-        #[schemars(with = "Vec<String>")]
         addresses: Vec<IpNet>,
         /// The clients that may connect; empty: all.
-        #[schemars(with = "Vec<String>")]
         allow: Vec<IpNet>,
     }
 
     /// Shoal's own settings of the cluster. In an update, an absent one keeps its value.
+    #[derive(schemars::JsonSchema)]
     pub struct ClusterSettings {} omitempty {
         /// How long an answered heartbeat is good for.
         lease_ms: Option<u64>,

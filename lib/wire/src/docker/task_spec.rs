@@ -67,7 +67,6 @@ objects! {
         hosts: Vec<String>,
         secrets: Vec<FileReference>,
         #[serde(serialize_with = "write_configs", deserialize_with = "read_configs")]
-        #[schemars(with = "Vec<ConfigReference>")]
         configs: Vec<FileReference>,
         /// `default`, or empty.
         isolation: String,
@@ -114,7 +113,6 @@ objects! {
     }
 
     /// A secret or a config as a file in the container.
-    #[schemars(rename = "SecretReference")]
     pub struct FileReference {
         #[serde(rename = "SecretID")]
         id: String,
@@ -211,6 +209,7 @@ objects! {
     }
 
     /// An architecture and an operating system, by the names that images use.
+    #[derive(schemars::JsonSchema)]
     pub struct Platform { architecture: String, #[serde(rename = "OS")] os: String }
 
     /// A network of a task, with the task's aliases in it.

@@ -4,7 +4,6 @@ use super::container::ContainerSummary;
 use super::image::{ImageSummary, Removed};
 use super::volume::Volume;
 use crate::define::objects;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 objects! {
@@ -39,7 +38,7 @@ objects! {
 }
 
 /// The totals for one kind of object.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Usage<T: Default> {
     pub total_count: usize,

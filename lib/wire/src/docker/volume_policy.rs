@@ -33,6 +33,7 @@ const SWITCH: Form<bool> = Form::plain("true or false");
 
 words! {
     /// A part of a volume's settings that stays until it is turned off.
+    #[derive(schemars::JsonSchema)]
     pub enum Protection {
         Backups = "backups",
         Schedule = "schedule",
@@ -46,6 +47,7 @@ words! {
 
 objects! {
     /// The settings of a volume of the cluster.
+    #[derive(schemars::JsonSchema)]
     pub struct VolumePolicy {
         backup: Option<BackupPolicy>,
         copies: Option<CopyPolicy>,
@@ -60,6 +62,7 @@ objects! {
     }
 
     /// Keeps a volume on btrfs even without copies, so that backups and moves can use snapshots.
+    #[derive(schemars::JsonSchema)]
     pub struct SnapshotPolicy {
     } omitempty {
         /// The default is true.
@@ -69,6 +72,7 @@ objects! {
     }
 
     /// Where, when and how a volume is backed up. Without any `Keep…`, no backup is ever removed.
+    #[derive(schemars::JsonSchema)]
     pub struct BackupPolicy {
         /// A repository of restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the node.
         to: String,
@@ -102,6 +106,7 @@ objects! {
     }
 
     /// The standby copies of a volume.
+    #[derive(schemars::JsonSchema)]
     pub struct CopyPolicy {
         /// Copies beside the data in use.
         count: u8,

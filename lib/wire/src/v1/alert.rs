@@ -2,7 +2,7 @@
 
 use super::endpoint::{Endpoint, Method};
 use super::status::Severity;
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const RECEIVERS: Endpoint<Vec<Receiver>> =
     Endpoint::new(Method::Get, "/receivers", "Lists the receivers of alerts, by name.");

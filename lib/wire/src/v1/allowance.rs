@@ -1,7 +1,7 @@
 //! What admins allow stacks beyond what every deployer may set. See docs/reference/deployers.md.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const ALLOWANCES: Endpoint<Vec<Allowance>> =
     Endpoint::new(Method::Get, "/allowances", "Lists what admins have allowed stacks.");

@@ -2,7 +2,7 @@
 
 use super::endpoint::{Endpoint, Lines, Method};
 use super::event::SilentNode;
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 
 use super::endpoint::{Endpoint, Method};
 use super::image::BuildQuery;
-use crate::define::objects;
+use crate::define::with_schema::objects;
 use crate::docker::task_spec::Platform;
 
 pub const PLAN_BUILDS: Endpoint<Vec<BuildPlan>, (), WantedBuilds> = Endpoint::new(

@@ -1,7 +1,7 @@
 //! The certificates of routes, and how they are ordered. No answer holds a key.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::words;
+use crate::define::with_schema::words;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use super::cluster::{RestoreQuery, StateSummary};
 use super::endpoint::{Endpoint, Method};
 use super::volume::{FailedBackup, FinishedBackup, NewBackup, RepositoryChecks};
-use crate::define::objects;
+use crate::define::with_schema::objects;
 use crate::docker::value::Sensitive;
 
 pub const INSPECT: Endpoint<ClusterBackups> = Endpoint::new(

@@ -1,7 +1,7 @@
 //! The DNS records of the routes' names. See docs/reference/ingress.md.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const RECORDS: Endpoint<DnsRecords> = Endpoint::new(
     Method::Get,

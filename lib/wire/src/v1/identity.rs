@@ -1,7 +1,7 @@
 //! Users, tokens, their grants and their logins. See docs/reference/identities.md.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 use std::collections::BTreeMap;
 
 pub const USERS: Endpoint<Vec<Identity>> =

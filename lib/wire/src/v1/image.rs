@@ -1,7 +1,7 @@
 //! Images between nodes, and the contents of registries.
 
 use super::endpoint::{Binary, Endpoint, Method};
-use crate::define::objects;
+use crate::define::with_schema::objects;
 use crate::docker::task_spec::Platform;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

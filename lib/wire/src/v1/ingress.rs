@@ -1,7 +1,7 @@
 //! The ingress nodes that visitors are sent to. See docs/reference/ingress.md.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const INGRESS: Endpoint<Ingress> = Endpoint::new(
     Method::Get,

@@ -1,7 +1,7 @@
 //! One-off tasks: one command with the settings of a service, for as long as its client stays.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const CREATE_ONE_OFF: Endpoint<OneOffTask, (), OneOffSpec> = Endpoint::new(
     Method::Post,

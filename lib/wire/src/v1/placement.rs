@@ -2,7 +2,7 @@
 
 use super::endpoint::{Endpoint, Method};
 use super::plan::{Plan, ServicePlan};
-use crate::define::objects;
+use crate::define::with_schema::objects;
 
 pub const REBALANCE: Endpoint<(), (), RebalanceRequest> = Endpoint::new(
     Method::Post,

@@ -1,7 +1,7 @@
 //! The access port, on which people and CI jobs log in. See docs/reference/access-port.md.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const SHOW: Endpoint<AccessPort> = Endpoint::new(
     Method::Get,

@@ -1,7 +1,7 @@
 //! How far a service has come. The leader computes it, so every client shows the same.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const PROGRESS: Endpoint<Progress> = Endpoint::new(
     Method::Get,

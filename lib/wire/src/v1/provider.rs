@@ -2,7 +2,7 @@
 
 use super::endpoint::{Endpoint, Method};
 use super::identity::Grant;
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 use std::collections::BTreeMap;
 
 pub const PROVIDERS: Endpoint<Vec<Provider>> =

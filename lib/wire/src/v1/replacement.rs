@@ -1,7 +1,7 @@
 //! What becomes of a node's data when another machine takes its place.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const REPLACEMENT: Endpoint<Replacement> = Endpoint::new(
     Method::Get,

@@ -2,7 +2,7 @@
 
 use super::endpoint::{Binary, Endpoint, Method};
 use super::error::Error;
-use crate::define::objects;
+use crate::define::with_schema::objects;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use super::endpoint::{Endpoint, Method};
 use super::volume::Volume;
-use crate::define::objects;
+use crate::define::with_schema::objects;
 use crate::docker::volume_policy::VolumePolicy;
 
 pub const DRAIN: Endpoint<Warnings, (), NodeDrain> = Endpoint::new(

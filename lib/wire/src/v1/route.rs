@@ -1,7 +1,7 @@
 //! The routes of the cluster, with their certificates and their traffic.
 
 use super::endpoint::{Endpoint, Method};
-use crate::define::words;
+use crate::define::with_schema::words;
 use crate::docker::route::Route;
 use crate::docker::settings::ClusterSettings;
 use schemars::JsonSchema;

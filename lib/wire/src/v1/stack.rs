@@ -5,7 +5,7 @@ use super::image::SecondCopy;
 use super::plan::ServicePlan;
 use super::progress::Progress;
 use super::service::Explanation;
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 use crate::docker::network::NetworkCreate;
 use crate::docker::secret::SecretSpec;
 use crate::docker::service::ServiceSpec;

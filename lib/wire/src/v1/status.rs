@@ -1,7 +1,7 @@
 //! What is wrong, in one list. See docs/reference/conditions.md.
 
 use super::endpoint::{Endpoint, Lines, Method};
-use crate::define::{objects, words};
+use crate::define::with_schema::{objects, words};
 
 pub const STATUS: Endpoint<Status> = Endpoint::new(
     Method::Get,

@@ -4,7 +4,7 @@
 
 use super::endpoint::{Endpoint, Method};
 use super::restore::{BackupStanding, FailedRehearsal, PassedRehearsal};
-use crate::define::objects;
+use crate::define::with_schema::objects;
 use crate::docker::volume_policy::VolumePolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
