@@ -10,6 +10,7 @@ mod layers;
 mod names;
 mod promises;
 mod scripts;
+mod sealed;
 mod traits;
 
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! The cases of `cargo xtask guest` that run the product on Debian's kernels for ARM. Their scripts are in
 //! `tests/guest/arm`.
 
-use crate::commands::{quick_build, root, run, target_dir};
+use crate::commands::{quick_build, root, run, sealed, target_dir};
 use crate::machine::{install, require_root};
 use crate::toolchain::{Target, Toolchain};
 use anyhow::Result;
@@ -46,7 +46,11 @@ pub(crate) fn build_and_run(names: &[&str]) -> Result<()> {
 pub(crate) fn run_case(name: &str, binary: &Path) -> Result<()> {
     require_root()?;
     install(TOOLS)?;
-    let mut script = Command::new(root().join("tests/guest/arm/run.sh"));
+    for part in ["root", "armhf", if name == "arm" { "kernel-4k" } else { "kernel-16k" }] {
+        let mut download = Command::new(root().join("tests/guest/arm/debian.sh"));
+        run(download.env("CARGO_TARGET_DIR", target_dir()?).arg(part))?;
+    }
+    let mut script = sealed(root().join("tests/guest/arm/run.sh"));
     script.env("CARGO_TARGET_DIR", target_dir()?).arg(name).arg(binary);
     if name == MIXED {
         script.arg(quick_build()?);

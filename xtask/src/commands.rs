@@ -1,6 +1,7 @@
 //! Runs programs, cargo among them, and finds what cargo has built.
 
 use anyhow::{Context, Result, bail};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -41,6 +42,13 @@ pub(crate) fn target_dir() -> Result<PathBuf> {
 pub(crate) fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     without_package(&mut command).args(args).current_dir(root());
+    command
+}
+
+/// A command that runs in a network without a way out, as all tests and benchmarks do.
+pub(crate) fn sealed(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(root().join("tests/sealed.sh"));
+    command.arg(program);
     command
 }
 

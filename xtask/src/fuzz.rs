@@ -1,6 +1,6 @@
 //! Builds the fuzzer of `tests/fuzz`, and runs its targets one after the other.
 
-use crate::commands::{cargo, root, run};
+use crate::commands::{cargo, root, run, sealed};
 use crate::machine::{install, is_root};
 use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
@@ -90,7 +90,7 @@ impl Fuzzer {
     fn command(&self, target: &str) -> Result<Command> {
         let dir = self.dir.join(target);
         std::fs::create_dir_all(dir.join("corpus"))?;
-        let mut command = Command::new("bwrap");
+        let mut command = sealed("bwrap");
         if !is_root()? {
             command.args(["--unshare-user", "--uid", "0", "--gid", "0", "--cap-add", "ALL"]);
         }

@@ -27,7 +27,7 @@ mod web;
 use anyhow::{Result, bail};
 use binaries::Profile;
 use clients::Variables;
-use commands::{cargo, example, root, run, without_package};
+use commands::{cargo, example, root, run, sealed, without_package};
 use machine::{install, is_installed, require_root};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -520,7 +520,7 @@ fn bench_script(name: &str, packages: &[(&str, &str)], args: &[&str]) -> Result<
     install_packages(packages)?;
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
-    run(Command::new(root().join(format!("benches/{name}.sh"))).arg(shoal).args(args))
+    run(sealed(root().join(format!("benches/{name}.sh"))).arg(shoal).args(args))
 }
 
 /// Runs the cases that `words` name, or all: those of this machine's architecture first.

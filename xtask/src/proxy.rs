@@ -1,11 +1,10 @@
 //! The HTTPS proxy before other people's judges, and beside its rivals.
 
-use crate::commands::{cargo, example, run};
+use crate::commands::{cargo, example, run, sealed};
 use crate::machine::{install, is_installed};
 use crate::tools;
 use anyhow::{Context, Result};
 use std::path::PathBuf;
-use std::process::Command;
 
 const JUDGE_PACKAGES: &[(&str, &str)] = &[("testssl.sh", "testssl"), ("chromium", "chromium")];
 const GO_JUDGES: [(&str, &str); 2] = [
@@ -46,7 +45,5 @@ pub(crate) fn bench(rounds: &[&str]) -> Result<()> {
     let programs = rivals()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-proxy"]);
     run(build.args(["--example", "serve", "--example", "rivals"]))?;
-    run(Command::new(example("rivals", "dist")?)
-        .args(rounds)
-        .env("PATH", tools::path_with(&programs)?))
+    run(sealed(example("rivals", "dist")?).args(rounds).env("PATH", tools::path_with(&programs)?))
 }

@@ -1,6 +1,6 @@
 //! Boots a whole Debian under QEMU, in which `tests/guest/reboot.sh` installs the package and reboots the machine.
 
-use crate::commands::{root, run, target_dir};
+use crate::commands::{root, run, sealed, target_dir};
 use crate::machine::install;
 use crate::package::Release;
 use anyhow::{Context, Result, bail};
@@ -88,7 +88,7 @@ fn add_test(debian: &Path, deb: &Path) -> Result<()> {
 
 /// Shows the guest's console until the guest switches itself off.
 fn boot(debian: &Path, disk: &Path) -> Result<()> {
-    let mut qemu = Command::new("timeout");
+    let mut qemu = sealed("timeout");
     qemu.args(["--foreground", WALL_TIME_MAX, "qemu-system-x86_64", "-nodefaults", "-nographic"]);
     // The guest's clock counts instructions, so its timeouts hold however busy this machine is.
     qemu.args(["-accel", "tcg", "-cpu", "max", "-icount", "shift=0,align=off,sleep=on"]);

@@ -3,7 +3,7 @@
 //! The benchmarks append their results to a file, as lines of `WHAT<tab>WHO<tab>VALUE`. The results that the page
 //! uses are kept in `measurements.tsv`, whose lines with `#` say where they were measured.
 
-use crate::commands::{cargo, example, root, run};
+use crate::commands::{cargo, example, root, run, sealed};
 use crate::machine::require_root;
 use crate::tools;
 use anyhow::{Context, Result, ensure};
@@ -193,5 +193,5 @@ pub(crate) fn measurer() -> Result<Command> {
     require_root()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);
     run(build.args(["shoal-benches", "--bin", "shoal", "--example", "measure"]))?;
-    Ok(Command::new(example("measure", "dist")?))
+    Ok(sealed(example("measure", "dist")?))
 }

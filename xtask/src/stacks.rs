@@ -1,5 +1,6 @@
 //! Counts how many of other people's stack and Compose files Shoal takes, beside Docker's tools.
 
+use crate::commands::sealed;
 use anyhow::{Context, Result};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -64,7 +65,7 @@ fn files(dir: &Path) -> Result<Vec<(PathBuf, String)>> {
 
 /// The files see none of the user's variables.
 fn command(program: &Path, words: &str, file: &Path) -> Command {
-    let mut command = Command::new(program);
+    let mut command = sealed(program);
     command.args(words.split(' ').map(|word| if word == "FILE" { file } else { Path::new(word) }));
     command.env_clear().envs([("HOME", "/root"), ("PWD", "/srv")]);
     command.env("PATH", std::env::var_os("PATH").unwrap_or_default());

@@ -1,6 +1,6 @@
 //! Builds the dashboard in `web/`. Cargo only embeds the result, so that the product builds without Node.js.
 
-use crate::commands::{cargo, example, output, root, run};
+use crate::commands::{cargo, example, output, root, run, sealed};
 use crate::machine::{install, is_installed, require_root};
 use anyhow::Result;
 use std::process::Command;
@@ -64,7 +64,9 @@ pub(crate) fn bench() -> Result<()> {
 /// Checks the page's types against the OpenAPI document, and its format.
 pub(crate) fn check() -> Result<()> {
     build_if_stale()?;
-    npm(&["run", "check"])
+    // Only Linux has network namespaces.
+    let mut npm = if cfg!(target_os = "linux") { sealed("npm") } else { Command::new("npm") };
+    run(npm.args(["run", "check"]).current_dir(root().join("web")))
 }
 
 fn npm(args: &[&str]) -> Result<()> {
