@@ -31,6 +31,7 @@ fn an_ignored_test_names_the_command_that_runs_it() {
     source_files(&root(), &mut files);
     let runners = [
         "xtask clients",
+        "xtask simulate",
         "xtask soak",
         "xtask endurance",
         "xtask guest",

@@ -17,6 +17,7 @@ mod providers;
 mod proxy;
 mod reboot;
 mod report;
+mod simulate;
 mod stacks;
 mod suite;
 mod toolchain;
@@ -48,6 +49,9 @@ usage: cargo xtask COMMAND
                    the scenes of tests/it/clients/scenes with today's Docker client, Compose and libraries (needs Go, or
                    ready programs in the variables that CONTRIBUTING.md names)
   escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
+  simulate MINUTES run the simulation with new seeds for MINUTES, on all cores
+  simulate seed SEED
+                   repeat one run of the simulation
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
   endurance [MINUTES]
@@ -225,6 +229,8 @@ fn main() -> ExitCode {
         ["escape"] => test(&Tests::named(&["escape::"])),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
         ["endurance", minutes @ ..] if minutes.len() <= 1 => endurance(minutes),
+        ["simulate", "seed", seed] => simulate::repeat(seed),
+        ["simulate", minutes] => simulate::search(minutes),
         ["upgrade"] => upgrade(None),
         ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),
