@@ -291,9 +291,6 @@ fn test(tests: &Tests) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
     let suite = Suite::build()?;
-    if suite.has(&tests.and(&Tests::named(&["systemd::"])))? {
-        make_debian_root()?;
-    }
     let mut command = suite.command(tests)?;
     if suite.has(&tests.and(&Tests::long()))? {
         command.envs(install_for_long()?);
@@ -301,7 +298,7 @@ fn test(tests: &Tests) -> Result<()> {
         install(CI_PACKAGES)?;
         command.envs(witnesses_for_ci(Vec::new())?);
     }
-    run(&mut command)
+    run(command.envs(download_debian(&suite, tests)?))
 }
 
 /// Fetches the programs from outside of Debian that the tests of CI need, and returns the environment in which the
@@ -329,7 +326,21 @@ fn install_for_long() -> Result<Variables> {
     Ok(variables)
 }
 
-/// The tests with systemd would do this themselves, but then it would slow down the tests that run beside them.
+/// Downloads the parts of Debian that `tests` boot or build on, because no test can reach a mirror.
+/// Returns the environment in which they find them.
+fn download_debian(suite: &Suite, tests: &Tests) -> Result<Variables> {
+    let has = |word| suite.has(&tests.and(&Tests::named(&[word])));
+    if has("systemd::")? {
+        make_debian_root()?;
+    }
+    if !has("root_debian_packages_")? {
+        return Ok(Vec::new());
+    }
+    let dir = commands::target_dir()?.join("debian-packages");
+    run(Command::new("sh").arg(root().join("examples/dockerfiles/debian.sh")).arg(&dir))?;
+    Ok(vec![("DEBIAN_DIR", dir)])
+}
+
 fn make_debian_root() -> Result<()> {
     run(&mut Command::new(root().join("tests/it/systemd/debian-root.sh")))
 }
@@ -376,7 +387,8 @@ fn long(filters: &[&str]) -> Result<()> {
     install_packages(&[])?;
     let variables = install_for_long()?;
     let tests = Tests::long().and(&Tests::named(filters));
-    run(Suite::build()?.command_in_turn(&tests)?.envs(variables))
+    let suite = Suite::build()?;
+    run(suite.command_in_turn(&tests)?.envs(variables).envs(download_debian(&suite, &tests)?))
 }
 
 fn clients(filters: &[&str]) -> Result<()> {
@@ -384,7 +396,8 @@ fn clients(filters: &[&str]) -> Result<()> {
     install_packages(&[LONG_PACKAGES, CLIENT_PACKAGES].concat())?;
     let installed = clients::install_all()?;
     let words = if filters.is_empty() { &["::scenes::", "docker::root_"] } else { filters };
-    run(Suite::build()?.command_in_turn(&Tests::named(words))?.envs(installed))
+    let (suite, tests) = (Suite::build()?, Tests::named(words));
+    run(suite.command_in_turn(&tests)?.envs(installed).envs(download_debian(&suite, &tests)?))
 }
 
 fn upgrade(commit: Option<&str>) -> Result<()> {
@@ -424,7 +437,7 @@ fn fast(filters: &[&str]) -> Result<()> {
     for name in FAST {
         command.args(["--package", name]);
     }
-    run(command.args(filters))
+    run(command.args(["--filterset", "not test(/(^|::)root_/)"]).args(filters))
 }
 
 fn check() -> Result<()> {

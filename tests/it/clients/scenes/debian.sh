@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 # Tools installed by apt-get, and examples/dockerfiles. A container serves the packages.
+: "${DEBIAN_DIR:?cargo xtask long downloads it}"
 export DOCKER_BUILDKIT=0
 docker import -c 'CMD ["bash"]' "$DEBIAN_DIR/base.tar" debian:stable-slim >/dev/null
 docker run -d --name mirror -v "$DEBIAN_DIR/packages:/www:ro" busybox httpd -f -h /www >/dev/null

@@ -6,8 +6,6 @@ use std::process::Stdio;
 
 /// Ends a scene that hangs.
 const SCENE_SECONDS_MAX: &str = "900";
-/// A base image and packages. They stay from one run to the next.
-const DEBIAN_DIR: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/debian");
 
 #[test]
 fn root_a_web_server_is_published_edited_and_followed() {
@@ -142,7 +140,6 @@ fn play(scene: &str) {
             ("DOCKER_HOST", socket.as_str()),
             ("SHOAL_HOST", &socket),
             ("no_proxy", "*"),
-            ("DEBIAN_DIR", DEBIAN_DIR),
         ]);
         command.env("DOCKER_CONFIG", test.dir().join("docker-config"));
         command
@@ -176,10 +173,6 @@ mod long {
 
     #[test]
     fn root_debian_packages_become_images_like_the_official_ones() {
-        // Only this machine reaches Debian's mirror, and its hosts don't.
-        let mut prepare = std::process::Command::new("sh");
-        prepare.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/dockerfiles/debian.sh"));
-        assert!(prepare.arg(DEBIAN_DIR).status().unwrap().success());
         play("debian");
     }
 }
