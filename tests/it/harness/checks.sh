@@ -10,13 +10,16 @@ soon_pause=0.1
 attempt() { "$@" 2>/dev/null; }
 
 # `soon COMMAND…` repeats the command until it succeeds. When the time is up it runs the command once more, and shows
-# its errors.
+# its errors. Most attempts start a client, and that takes the processors from the daemons. So the
+# pause grows by a twentieth of the time that has passed, up to 0.9 s more. Where the time is the
+# promise, `soon_pause=0` makes no pause at all.
 soon() {
-    local soon_deadline
-    soon_deadline=$(($(date +%s) + soon_seconds))
-    while [ "$(date +%s)" -lt "$soon_deadline" ]; do
+    local soon_begun soon_waited=0
+    soon_begun=$(date +%s)
+    while [ "$soon_waited" -lt "$soon_seconds" ]; do
         attempt "$@" && return
-        sleep "$soon_pause"
+        [ "$soon_pause" = 0 ] || sleep "$soon_pause" "0.$((soon_waited < 18 ? soon_waited / 2 : 9))"
+        soon_waited=$(($(date +%s) - soon_begun))
     done
     "$@" && return
     printf 'still failing after %s s: %.300s\n' "$soon_seconds" "$*" >&2

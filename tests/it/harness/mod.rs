@@ -40,7 +40,7 @@ pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// client, so a long wait with short pauses would take the processors from the daemons that it waits for.
 const POLL_DIVISOR: u32 = 20;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
-const POLL_PAUSE_MAX: Duration = Duration::from_millis(200);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The `shoal` program: beside the test program, where cargo puts it.
 pub(crate) fn shoal_program() -> PathBuf {
