@@ -109,7 +109,7 @@ impl Suite {
         let mut command = nextest(verb)?;
         command.args(["--workspace", "--bins", "--tests"]);
         let tests = tests.without(&Tests::impossible_here());
-        command.arg("--filterset").arg(&tests.0);
+        command.arg("--filterset").arg(&tests.0).env("PATH", tools::path_with(&[])?);
         Ok(command)
     }
 }

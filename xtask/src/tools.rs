@@ -1,6 +1,6 @@
 //! Installs the programs that checks need below `target`, if this machine lacks them.
 
-use crate::commands::{cargo, root, run};
+use crate::commands::{cargo, output, root, run};
 use crate::machine::is_installed;
 use anyhow::{Context, Result};
 use std::ffi::OsString;
@@ -79,12 +79,23 @@ fn from_go(name: &str, package: &str) -> Result<PathBuf> {
     Ok(dir.join(name))
 }
 
-/// A value for `PATH` with which these programs are found first.
+/// A value for `PATH` with which the tests find these programs first.
 pub(crate) fn path_with(programs: &[PathBuf]) -> Result<OsString> {
+    let programs = [programs, python_behind_shim().as_slice()].concat();
     let dirs = programs.iter().filter_map(|program| program.parent()).filter(|dir| dir.is_dir());
     let usual = std::env::var_os("PATH").unwrap_or_default();
     let all = dirs.map(Path::to_owned).chain(std::env::split_paths(&usual));
     Ok(std::env::join_paths(all)?)
+}
+
+/// The real `python3`, if pyenv or its like hides it behind a script. Such a script takes ten times
+/// as long as Python's own start, and the tests start it in their loops.
+fn python_behind_shim() -> Option<PathBuf> {
+    let ask = |script| output(Command::new("sh").args(["-c", script])).ok();
+    ask("command -v python3").filter(|found| found.ends_with("/shims/python3"))?;
+    let real = PathBuf::from(ask("python3 -c 'import sys; print(sys.executable)'")?);
+    // The system's folder must keep its place in the `PATH`.
+    (!real.starts_with("/usr")).then_some(real)
 }
 
 /// The path of `program` in a package of conda-forge. `None` if the machine has no micromamba, or that fails.
