@@ -5,6 +5,10 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+/// What the quick build asks cargo for. That decides the features of all crates. With the whole
+/// workspace and any example they are those of the tests, so the two builds share every crate.
+pub(crate) const QUICK_BUILD: [&str; 5] = ["--workspace", "--bin", "shoal", "--example", "shim"];
+
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -65,11 +69,8 @@ pub(crate) fn without_package(command: &mut Command) -> &mut Command {
 }
 
 /// Makes the quick build of `shoal`, and returns its path.
-///
-/// Cargo chooses the features of all crates by what it is asked for. With the whole workspace and
-/// any example it takes those of the tests, which then reuse every crate of this build.
 pub(crate) fn quick_build() -> Result<PathBuf> {
-    run(&mut cargo(&["build", "--workspace", "--bin", "shoal", "--example", "shim"]))?;
+    run(cargo(&["build"]).args(QUICK_BUILD))?;
     Ok(example("", "debug")?.with_file_name("shoal"))
 }
 

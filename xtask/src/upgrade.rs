@@ -1,6 +1,6 @@
 //! The other versions of `shoal` that `cargo xtask upgrade` needs.
 
-use crate::commands::{cargo, root, run};
+use crate::commands::{QUICK_BUILD, cargo, root, run, target_dir};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,10 +29,13 @@ fn build(commit: &str, patch: Option<&str>) -> Result<PathBuf> {
     let binary = place_for(&patch.map_or_else(|| hash.clone(), |_| format!("{hash}-next")))?;
     if !binary.exists() {
         in_clone(&hash, |clone| {
+            let mut build = cargo(&["build", "--locked", "--target-dir", "target"]);
             if let Some(patch) = patch {
                 run(Command::new("git").args(["apply", patch]).current_dir(clone))?;
+                // This reuses other people's crates from the tests' build. Cargo keeps the clone's
+                // own crates apart, because their `.cargo/rustc.sh` has another path.
+                build.args(QUICK_BUILD).env("CARGO_BUILD_BUILD_DIR", target_dir()?);
             }
-            let mut build = cargo(&["build", "--locked", "--target-dir", "target"]);
             build.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
             keep(build.current_dir(clone), &binary)
         })?;
