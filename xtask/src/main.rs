@@ -20,6 +20,7 @@ mod report;
 mod simulate;
 mod stacks;
 mod suite;
+mod times;
 mod toolchain;
 mod tools;
 mod upgrade;
@@ -33,6 +34,7 @@ use machine::{install, is_installed, require_root};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use suite::{Suite, Tests};
+use times::Phases;
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
@@ -347,35 +349,43 @@ fn make_debian_root() -> Result<()> {
 
 fn ci() -> Result<()> {
     require_root()?;
-    deny::deny()?;
-    check_without_compiler()?;
-    let compile = || {
-        check_with_compiler()?;
-        Suite::build()
-    };
-    let fetch = || {
+    let mut phases = Phases::new();
+    let outcome = ci_phases(&mut phases);
+    phases.print();
+    outcome
+}
+
+fn ci_phases(phases: &mut Phases) -> Result<()> {
+    phases.time("licences, format and the dashboard's build", || {
+        deny::deny()?;
+        run(&mut cargo(&["fmt", "--all", "--check"]))?;
+        web::build_if_stale()
+    })?;
+    let fetch = || -> Result<_> {
         install_packages(&[CI_PACKAGES, &[VIRTUALENV_PACKAGE]].concat())?;
         make_debian_root()?;
         Ok((witnesses_for_ci(Vec::new())?, clients::install_everyday()?))
     };
-    let (suite, (witnesses, clients)) = side_by_side(compile, fetch)?;
-    // A run of their own, because all other tests use Debian's client. The second run's times are the ones that stay.
-    let mut scenes = suite.command(&Tests::named(&[EVERYDAY_SCENES]))?;
-    run(scenes.envs(clients).args(["--run-ignored", "only"]))?;
-    run(suite.command(&Tests::of_ci())?.envs(witnesses))
-}
-
-/// Runs both to their end. The error is that of the first, if it has one.
-fn side_by_side<A, B: Send>(
-    first: impl FnOnce() -> Result<A>,
-    second: impl FnOnce() -> Result<B> + Send,
-) -> Result<(A, B)> {
-    std::thread::scope(|scope| {
-        let second = scope.spawn(second);
-        let first = first();
-        let second = second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((first?, second?))
-    })
+    let (suite, fetched) = phases.side_by_side(
+        |phases| phases.time("build", Suite::build),
+        |phases| phases.time("downloads", fetch),
+    );
+    let (suite, (witnesses, clients)) = (suite?, fetched?);
+    let tests = |phases: &mut Phases| {
+        // These have a run of their own, because all other tests use Debian's client.
+        let mut scenes = suite.command(&Tests::named(&[EVERYDAY_SCENES]))?;
+        scenes.envs(clients).args(["--run-ignored", "only"]);
+        let scenes = phases.time("scenes with today's clients", || run(&mut scenes));
+        let others = phases.time("tests", || run(suite.command(&Tests::of_ci())?.envs(witnesses)));
+        scenes.and(others)
+    };
+    // The tests often wait, and the lints take only the processor time that they leave.
+    let mut lints = Command::new("chrt");
+    lints.args(["--idle", "0"]).arg(example("", "debug")?.with_file_name("xtask")).arg("check");
+    let (tested, checked) =
+        phases.side_by_side(tests, |phases| phases.time("`cargo xtask check`", || run(&mut lints)));
+    times::print_longest_tests();
+    tested.and(checked)
 }
 
 fn book() -> Result<()> {

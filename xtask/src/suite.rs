@@ -3,9 +3,10 @@
 //! A module `ci` or `long` in a test's path chooses its lane. `.config/nextest.toml` says how many
 //! tests run at a time, and for how long.
 
-use crate::commands::{cargo, output, root, run, without_package};
+use crate::commands::{cargo, output, root, run, target_dir, without_package};
 use crate::{tools, web};
 use anyhow::Result;
+use std::path::PathBuf;
 use std::process::Command;
 
 const NEXTEST_VERSION: &str = "0.9.132";
@@ -72,7 +73,11 @@ impl Tests {
 }
 
 /// The test programs of the workspace, once they are built.
-pub(crate) struct Suite(());
+pub(crate) struct Suite {
+    /// nextest's list of them. With it nextest builds nothing, and so does not wait for the lock of
+    /// a cargo that runs beside it.
+    programs: PathBuf,
+}
 
 impl Suite {
     /// Also builds `shoal` and the other programs that tests start. Always the whole workspace: another selection of
@@ -81,13 +86,18 @@ impl Suite {
         web::build_if_stale()?;
         let mut build = cargo(&["build", "--workspace", "--bins", "--tests"]);
         run(build.args(["--example", "shim", "--example", "netd", "--example", "serve"]))?;
-        Ok(Self(()))
+        let mut list = nextest("list")?;
+        list.args(["--workspace", "--bins", "--tests", "--cargo-quiet"]);
+        list.args(["--list-type", "binaries-only", "--message-format", "json"]);
+        let programs = target_dir()?.join("test-programs.json");
+        std::fs::write(&programs, output(&mut list)?)?;
+        Ok(Self { programs })
     }
 
     /// Whether `tests` has any test.
     pub(crate) fn has(&self, tests: &Tests) -> Result<bool> {
         let mut list = self.nextest("list", tests)?;
-        Ok(!output(list.args(["--message-format", "oneline", "--cargo-quiet"]))?.is_empty())
+        Ok(!output(list.args(["--message-format", "oneline"]))?.is_empty())
     }
 
     /// The command that runs `tests` side by side. It fails if there are none.
@@ -107,7 +117,7 @@ impl Suite {
 
     fn nextest(&self, verb: &str, tests: &Tests) -> Result<Command> {
         let mut command = nextest(verb)?;
-        command.args(["--workspace", "--bins", "--tests"]);
+        command.arg("--binaries-metadata").arg(&self.programs);
         let tests = tests.without(&Tests::impossible_here());
         command.arg("--filterset").arg(&tests.0).env("PATH", tools::path_with(&[])?);
         Ok(command)
